@@ -8,6 +8,10 @@
  * the call fails, all three are cut back to those lengths. A nested query is rolled back even if it succeeds, unless
  * lost_writes.c finds that its caller needs its changes.
  *
+ * `call_route` makes a whole nested call, between `begin_call` and `end_call`. The outputs are in two places: the
+ * records in `buffered`, and the objects in the list `outputs`. A function that returns an int returns 0 with an
+ * exception set if it fails, unless its name begins with `is_`. A variable named `new_...` owns its reference.
+ *
  * Invariant: after a failed call, the transaction is as it was before that call.
  */
 #include "transaction_steps.h"
@@ -27,7 +31,9 @@ static int admit_deep_call(struct transaction *self)
         call_context(self, TOO_DEEP, NULL, NULL, NULL); /* it raises */
         return 0;
     }
-    if (self->call_depth > CALL_DEPTH_MAX / 2 || call_context(self, DEEP_CALLS, NULL, NULL, NULL))
+    if (self->call_depth > CALL_DEPTH_MAX / 2) /* an outer call has warned already */
+        return 1;
+    if (call_context(self, DEEP_CALLS, NULL, NULL, NULL))
         return 1;
     if (!PyErr_ExceptionMatches(PyExc_RecursionError))
         return 0;
@@ -68,10 +74,12 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
  * so the answer is copied if any field was written. */
 static PyObject *keep_answer(struct transaction *self, const struct savepoint *savepoint, PyObject *new_answer)
 {
-    size_t at = savepoint->changes;
-    while (at < self->log.count && self->log.changes[at].kind != &field_written && self->log.changes[at].kind != &dict_exposed)
-        at++;
-    if (at == self->log.count || kind_of(new_answer))
+    int has_written_field = 0;
+    for (size_t at = savepoint->changes; at < self->log.count && !has_written_field; at++) {
+        const struct change_kind *kind = self->log.changes[at].kind;
+        has_written_field = kind == &field_written || kind == &dict_exposed; /* fields can be written through `__dict__` */
+    }
+    if (!has_written_field || kind_of(new_answer)) /* `kind_of` is not 0 for a plain value, which has no fields */
         return new_answer;
     PyObject *new_touched = list_touched(&self->touched);
     PyObject *new_copy =
@@ -102,7 +110,8 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
         Py_CLEAR(new_reply);
     if (ending == QUERY_COPIED)
         new_reply = keep_answer(self, savepoint, new_reply);
-    if (!new_reply || (is_query && ending != QUERY_KEPT)) {
+    int must_roll_back = !new_reply || (is_query && ending != QUERY_KEPT);
+    if (must_roll_back) {
         release_locals(self);
         drop_visits(&self->sends, savepoint->sends);
         fifo_truncate(&self->buffered, savepoint->buffered, savepoint->buffered_bytes);
@@ -110,6 +119,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
         if (!roll_back(self, savepoint->changes, savepoint->outputs))
             Py_CLEAR(new_reply);
     }
+    /* Return to the caller's settings and actor. */
     copy_decimal_settings(self, decimal_settings(self), savepoint->decimal_settings);
     self->log.floor = savepoint->floor;
     self->call_depth--;
@@ -117,7 +127,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
     Py_DECREF(savepoint->key);
     if (is_query)
         set_read_only(self, savepoint->is_read_only);
-    if (self->unsent_count)
+    if (self->unsent_count) /* the call may have built messages and not sent them (unsent_messages.c) */
         pass_on_unsent(self, !new_reply);
     return self->defaults && !self->is_read_only ? store_defaults(self, new_reply) : new_reply;
 }

@@ -51,11 +51,13 @@ def _roll_back(value: object, write: Callable[[], object]) -> None:
 
 
 def _functions() -> bool:
+    """Check that a built-in function is intercepted: seeding from the system must be refused."""
     generator = _random.Random(0)
     return _is_refused(lambda: generator.seed())
 
 
 def _audit_events() -> bool:
+    """Check that the audit hook refuses what a handler may not do."""
     return _is_refused(lambda: sys.audit("Thread.start"))
 
 
@@ -132,6 +134,7 @@ def _decimal_context() -> bool:
 
 
 def _messages() -> bool:
+    """Check that a message class whose instances are constructed in C sets their fields."""
     cls: Any = type("Sample", (_native.Message,), {"__slots__": ("field",)})
     _native.set_by_position(cls, ("field",))
     return all(cls(number).field == number for number in range(REPEATS))
@@ -150,7 +153,9 @@ def _read_set() -> list[object]:
 
 
 def _sets() -> bool:
-    return _always(_native.SORTED_SETS, _read_set, [*[[1, 8]] * 7, "{1, 8}", "abcdef", 1])
+    """Check that a handler sees the members of a set in sorted order, however it reads them."""
+    sorted_lists = [[1, 8]] * 7
+    return _always(_native.SORTED_SETS, _read_set, [*sorted_lists, "{1, 8}", "abcdef", 1])
 
 
 class _Plain:
@@ -164,6 +169,8 @@ class _Slotted:
 
 
 def _undeclared_shapes() -> UndeclaredShapes:
+    """Return the *shapes* of the two classes above: the descriptions by which C tracks objects
+    that an actor holds without a declared type."""
     shapes = UndeclaredShapes(Names((), lambda _: True), {})
     for cls in _Plain, _Slotted:
         shapes[cls] = shapes.object_shape(cls)
@@ -171,6 +178,8 @@ def _undeclared_shapes() -> UndeclaredShapes:
 
 
 def _attributes() -> bool:
+    """Check that a rollback undoes each way of writing to the attributes of a plain object."""
+
     def write(target: Any) -> None:
         target.first += 1
         vars(target)["second"] += 1
@@ -178,7 +187,8 @@ def _attributes() -> bool:
         target.fourth = 1
         del target.fourth
 
-    for _ in range(REPEATS):  # The interpreter learns its shortcuts where nobody watches.
+    # Let the interpreter specialize `write` for untracked objects. The patch must work even then.
+    for _ in range(REPEATS):
         write(_Plain(0))
     stored = _Plain(0)
     _native.trial_rollback(
@@ -193,7 +203,9 @@ def _attributes() -> bool:
 def _freeing() -> bool:
     """Check that a new object at the address of a freed one does not inherit its owner.
 
-    Python keeps some lists and dicts for reuse, and those never reach the slot that frees.
+    Each object of a graph has a record of the actor that owns it, which must go when the object
+    does. That is easy to miss: Python keeps some lists and dicts for reuse, and those never reach
+    the type's slot for freeing.
     """
     shapes = _undeclared_shapes()
     shape = shapes[_Slotted]
@@ -203,10 +215,11 @@ def _freeing() -> bool:
         holder = _Slotted()
         holder.value = make()
         shape.adopt_loaded(holder)
-        owned = _native.count_owned()
-        parts = 2 if type(holder.value) is _Plain else 1  # A plain object also has a __dict__.
+        owned_before = _native.count_owned()
+        # A plain object also has a __dict__.
+        expected_freed = 2 if type(holder.value) is _Plain else 1
         del holder.value
-        if owned - _native.count_owned() < parts:
+        if owned_before - _native.count_owned() < expected_freed:
             return False
     return True
 

@@ -1,5 +1,8 @@
 """Opens and closes clients' sessions, as the OPEN and CLOSE slots of an entry ask.
 
+A *slot* is one request in an entry of the log. A *session* numbers a client's requests and keeps
+their replies, so that each request runs once.
+
 `SessionSlots` refers to the state, and not to the machine, to avoid a reference cycle. A machine
 that is replaced must be freed at once. In a cycle it would wait for a garbage collection, which
 never visits frozen objects.
@@ -53,17 +56,21 @@ class SessionSlots:
     def take(
         self, type_: int, id: bytes, ordinal: int, caller: bytes, tag: int, request: int
     ) -> None:
-        """Open or close a session, and answer. A slot of any other type is ignored."""
+        """Open or close a session, and answer. A slot of any other type is ignored.
+
+        `id` is the session's. In an OPEN, the slot's `tag` is the kind of session, and its
+        `request` is what `Sessions.open_as` takes as `since`.
+        """
         state = self._state
         body, status = b"", Status.OK
         if type_ == SlotType.OPEN and id != NO_SESSION:
-            last = self._open(id, caller, tag, request)
-            if last is None:
+            last_request = self._open(id, caller, tag, request)
+            if last_request is None:
                 status = Status.TOO_MANY_SESSIONS
-            elif last < 0:
+            elif last_request < 0:
                 status = Status.SESSION_EXPIRED  # The session does not exist for this caller.
             else:
-                body = LAST_REQUEST.pack(last)
+                body = LAST_REQUEST.pack(last_request)
         elif type_ == SlotType.CLOSE:
             state.sessions.close(id)
         elif type_ == SlotType.OPEN:
@@ -90,6 +97,8 @@ class SessionSlots:
         return sessions.open_as(kind, id, clock_ns, caller, since=since, index=self._state.index)
 
     def _is_open_as_alias(self, id: bytes) -> bool:
+        """Return whether a guest has this session under its *alias*, an id that is derived from the
+        one that the guest chose (protocol/guest_sessions.py)."""
         return id not in self.table and alias_of(id) in self.table
 
 

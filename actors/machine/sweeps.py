@@ -14,6 +14,8 @@ that an exporter still needs stay. All that is owed stays too: parked timers, jo
 and the dropped items and given-up effects of living actors. The state then records which of these
 is the oldest.
 
+A *copy* is anything in the state that may still hold deleted data. A *dead letter* records an
+imported message that has failed, and a *parked* timer is one whose method has failed.
 A *debt* is an ended job with undone work. *Dropped items* are the timers and results that their
 method has rejected, which are kept for an operator. The *cutoff* is the log time up to which copies
 have expired. Several functions return the date of the oldest copy that they have left, and `apply`
@@ -46,14 +48,16 @@ def apply(state: State, sweep: Sweep, rules: Rules) -> None:
         state.forgetting = Forgetting()
         return
     forgetting, now_ns = state.forgetting, state.time_ns
-    forgetting.period_ns, marks = sweep.period_ns, forgetting.marks
+    forgetting.period_ns = sweep.period_ns
+    marks = forgetting.marks
     if not marks:  # The age of the replies so far is unknown, so they count from here.
         marks.append(_mark(state, state.index - 1, state.events.oldest_ns or now_ns))
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
     state.jobs.expire(cutoff_ns)
     dropped_ns = _expire_dropped(state, cutoff_ns, rules)
-    others_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
+    replies_ns = _expire_replies(state, cutoff_ns)
+    others_ns = _oldest_copy(state, replies_ns, cutoff_ns)
     if rules.debts_outlast_cleanups:
         _note_owed_item(state, min(others_ns, cutoff_ns))
     oldest_ns = min(dropped_ns, others_ns)
@@ -64,8 +68,10 @@ def apply(state: State, sweep: Sweep, rules: Rules) -> None:
         marks.append(mark)
     while len(marks) > 1 and marks[1].time_ns <= now_ns - sweep.period_ns:
         del marks[0]
-    first_seen_ns = sweep.oldest_ns or oldest_ns
-    forgetting.absent = {id: forgetting.absent.get(id, first_seen_ns) for id in sweep.absent}
+    # A member that the leader does not hear from removes nothing, so its oldest copy keeps the date
+    # that was recorded when the member first went absent.
+    newly_absent_ns = sweep.oldest_ns or oldest_ns
+    forgetting.absent = {id: forgetting.absent.get(id, newly_absent_ns) for id in sweep.absent}
 
 
 def is_unfinished(state: State) -> bool:
@@ -111,7 +117,8 @@ def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
 
 
 def _note_owed_item(state: State, until_ns: int) -> None:
-    """Name the oldest dropped item as what keeps the oldest copy, if it is from this time or earlier."""
+    """Record that the oldest copy is a dropped item or a given-up effect, if there is one from
+    `until_ns` or earlier. It then replaces the exporter or timer that `_oldest_copy` has named."""
     forgetting = state.forgetting
     forgetting.dropped_item = forgetting.given_up_effect = UNSET
     item = state.timers.earliest_dropped()
@@ -138,6 +145,8 @@ def note_jump(state: State, index: int, time_ns: int) -> None:
 
 
 def _mark(state: State, index: int, oldest_ns: int) -> Mark:
+    """Make a mark for the present. It also has the number of each source's latest dead letter
+    (`set_aside`), by which a later sweep knows which reasons have expired."""
     set_aside = {
         name: source.set_aside
         for name, source in state.streams.sources.items()
@@ -149,12 +158,13 @@ def _mark(state: State, index: int, oldest_ns: int) -> Mark:
 def _expire_reasons(state: State, mark: Mark) -> None:
     """Erase the reasons of the dead letters up to the mark. A handler's reason for refusing an
     imported message may quote the message, or the state."""
-    for name, last in mark.set_aside.items():
+    for name, number_at_mark in mark.set_aside.items():
         if (source := state.streams.sources.get(name)) is not None:
             letters = source.dead_letters
-            # The letters are oldest first, and `set_aside` is the number of the latest. So the last
-            # `set_aside - last` letters came after the mark, and keep their reasons.
-            for at in range(len(letters) - max(0, source.set_aside - last)):
+            # The letters are oldest first, and `set_aside` is the number of the latest. Those that
+            # came after the mark keep their reasons.
+            newer_count = max(0, source.set_aside - number_at_mark)
+            for at in range(len(letters) - newer_count):
                 letters[at] = evolve(letters[at], reason=EXPIRED_REASON)
 
 
@@ -181,21 +191,22 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
     forgetting = state.forgetting
     forgetting.exporter, forgetting.parked_timer = "", 0
     events_ns = state.events.oldest_ns or state.time_ns
-    parked_ns, timer = min(
-        (
-            (max(parked.deadline_ns, forgetting.swept.oldest_ns), id)
-            for id, parked in state.timers.parked.items()
-            if parked.deadline_ns > CANCELLED_NS or forgetting.swept.oldest_ns
-        ),
-        default=(state.time_ns, 0),
+    # Find the oldest parked timer or job. A timer counts from its deadline. That may have been set
+    # in the past, so it counts at the earliest from the oldest copy that the last sweep has left.
+    swept_ns = forgetting.swept.oldest_ns
+    parked_timers = (
+        (max(parked.deadline_ns, swept_ns), id)
+        for id, parked in state.timers.parked.items()
+        if parked.deadline_ns > CANCELLED_NS or swept_ns
     )
-    # A job counts like a parked timer, so from here on `timer` may be the id of a job.
-    parked_ns, timer = min([(parked_ns, timer), *((job.started_ns, job.id) for job in state.jobs)])
+    oldest_parked = min(parked_timers, default=(state.time_ns, 0))
+    jobs = ((job.started_ns, job.id) for job in state.jobs)
+    work_ns, work_id = min([oldest_parked, *jobs])
     # If an expired event is the oldest of these, name the exporter that is furthest behind.
-    if events_ns <= min(parked_ns, cutoff_ns):
+    if events_ns <= min(work_ns, cutoff_ns):
         holds = state.streams.holds.items()
         waiting = ((hold.position, name) for name, hold in holds if not hold.dropped)
         _, forgetting.exporter = min(waiting, default=(None, ""))
-    elif parked_ns <= cutoff_ns:
-        forgetting.parked_timer = timer
-    return min(replies_ns, events_ns, parked_ns)
+    elif work_ns <= cutoff_ns:
+        forgetting.parked_timer = work_id  # This field holds the id of a job too.
+    return min(replies_ns, events_ns, work_ns)

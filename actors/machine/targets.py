@@ -65,11 +65,12 @@ class Target(NamedTuple):
     row: int
     """The handler's row of metrics."""
     state: _native.MessageCodec | None
-    """Under older rules: checks the actor after its handler."""
+    """The codec that checks the actor's fields after its handler, in the cluster versions that
+    check them but have no transactions. Otherwise None."""
 
     def for_command_loop(self, route_number: int = -1) -> dict[str, Any]:
-        """Return what command_loop.c needs of this target. Under transactions, the target also has
-        a route in C."""
+        """Return what command_loop.c needs of this target. Under transactions, `route_number`
+        is the number by which C knows the target's route."""
         guard = self.route.guard
         return {
             "decode": self.decode,
@@ -96,7 +97,8 @@ CORRECTION = "set"
 
 
 def correction_route(actor: ActorType) -> Route:
-    """Stands in for a handler in an operator's correction. Its message is a function that writes."""
+    """Make the route for a *correction*, by which an operator changes an actor's state by hand. Its
+    "message" is a function that writes to the actor, and its handler only calls that function."""
 
     def write(instance: object, write_all: Callable[[object], None]) -> None:
         write_all(instance)
@@ -111,7 +113,8 @@ class Targets:
     def __init__(
         self, app: App, state: State, rules: Rules, metrics: memoryview | None, checks_nested: bool
     ) -> None:
-        self._shapes = {
+        # What to check inside the containers of each actor type, if `checks_nested` asks for that.
+        self._nested_shapes = {
             id: nested_values.shapes_of(actor.cls)
             for id, actor in app.actor_types.items()
             if checks_nested
@@ -121,7 +124,7 @@ class Targets:
         self._rules = rules
         self._rows = _rows(app, metrics)
         self._last_row = 0 if metrics is None else len(metrics) // HANDLER_WORDS - 1
-        self._states = {
+        self._state_codecs = {
             id: state_codec(actor.cls) if rules.fields_checked and not rules.transactions else None
             for id, actor in app.actor_types.items()
         }
@@ -131,9 +134,11 @@ class Targets:
         that their class lacks."""
         targets: dict[int, Target] = {}
         for id, route in routes.items():
-            shapes = None if route.method.kind == "query" else self._shapes.get(route.actor.id)
+            shapes = (
+                None if route.method.kind == "query" else self._nested_shapes.get(route.actor.id)
+            )
             decode = route.decode
-            if not self._rules.any_integer:
+            if not self._rules.any_integer:  # The oldest versions know only 64-bit integers.
                 decode = msgspec.msgpack.Decoder(route.message).decode
             if known_fields:
                 decode = self.for_clients(route, known_fields_only(route.message, decode))
@@ -145,7 +150,7 @@ class Targets:
                 route.actor,
                 route,
                 self._rows[id],
-                self._states[route.actor.id],
+                self._state_codecs[route.actor.id],
             )
         return targets
 
@@ -194,29 +199,34 @@ def from_clients(route: Route, decode: Decode) -> Decode:
         decode = usual_numbers_only(decode)
     if route.method.kind != "query" and has_own_factories(route.message):
         decode = partial(_without_draws, decode)
+    # This marks a class with fields that hooks compute. Only such hooks need to know the origin.
     has_computed = vars(route.message).get("__has_computed__")
     return partial(decoding_from, DataOrigin.CLIENT, decode) if has_computed else decode
 
 
 def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
-    """Each message's row of metrics. If there are too few rows, the rest share the last one."""
+    """Give each message id a row in `metrics`, which is a table with HANDLER_WORDS words per row.
+    If there are too few rows, the remaining messages share the last one."""
     ids = sorted({*app.commands, *app.queries, *app.timers, *(id for _, id in app.results)})
     if metrics is None:
         return dict.fromkeys(ids, 0)
-    rows = len(metrics) // HANDLER_WORDS
+    row_count = len(metrics) // HANDLER_WORDS
+    last_row = row_count - 1
     # A row's first word is its message id, and a row whose first two words are 0 is free. A new
     # build's rows come after the previous build's, whose counts are kept.
-    row_by_id = {metrics[row * HANDLER_WORDS]: row for row in range(rows)}
-    free = (row for row in range(rows) if not any(metrics[row * HANDLER_WORDS :][:2]))
-    taken: dict[int, int] = {}
+    existing_rows = {metrics[row * HANDLER_WORDS]: row for row in range(row_count)}
+    free_rows = (row for row in range(row_count) if not any(metrics[row * HANDLER_WORDS :][:2]))
+    row_by_id: dict[int, int] = {}
     for id in ids:
-        row = row_by_id.get(id)
-        taken[id] = next(free, rows - 1) if row is None else row
-        metrics[taken[id] * HANDLER_WORDS] = id
-    # Several messages share the last row, so it gets the id 0 and names none of them.
-    if len({*taken.values()}) < len(ids):
-        metrics[(rows - 1) * HANDLER_WORDS] = 0
-    return taken
+        row = existing_rows.get(id)
+        if row is None:
+            row = next(free_rows, last_row)
+        row_by_id[id] = row
+        metrics[row * HANDLER_WORDS] = id
+    # If several messages share the last row, it gets the id 0 and names none of them.
+    if len({*row_by_id.values()}) < len(ids):
+        metrics[last_row * HANDLER_WORDS] = 0
+    return row_by_id
 
 
 def _without_draws(decode: Decode, body: bytes) -> Any:

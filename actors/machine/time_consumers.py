@@ -7,6 +7,10 @@ order is replicated. An entry with a batch of jobs reaches none of them (machine
 A machine has no clock, so time passes only when the leader writes an entry. A *TIME entry* is one
 that is written for that purpose. An entry *ahead of requests* has the body `TimersOnly`: it fires
 the timers that waiting requests must not overtake.
+
+Each part has a pair of functions below. The parts are clients' sessions, *throttles* (the rates and
+pauses of effects), timers, *receipts* (stored replies for idempotency keys), *wills* (commands that
+run when a web page has disconnected), and the *sweep* that forgets old data (sweeps.py).
 """
 
 from collections.abc import Callable

@@ -17,7 +17,11 @@
  * A timer's *cause* is the caller or the request on whose behalf its handler will run. C sets only timers that need
  * none of their own. As in context_calls.c, everything else goes to context.py, execution.py and due_timers.py,
  * which define the behavior and every error. Most helpers here return a negative number, or NULL without an
- * exception, to leave a call to Python.
+ * exception, to leave a call to Python. In the last two parts, an action returns 0 if it has raised.
+ *
+ * A variable named `new_...` owns its reference, and a member whose name ends in `_at` is the offset of a slot in a
+ * Python object. `natural_number` and `read_counter` return a negative number for anything but an int from 0 to
+ * 2^63 - 1.
  */
 #include "tracked.h"
 #include "transaction.h"
@@ -39,14 +43,23 @@ static int64_t part_of_delay(const struct transaction *self, PyObject *delay, in
 static int64_t deadline_after(const struct transaction *self, PyObject *name, PyObject *delay)
 {
     enum { DAYS_MAX = 100000 }; /* so that nanoseconds do not overflow */
-    int64_t delay_ns = -1, days, deadline_ns;
-    if (name == names[AFTER_NS] && PyLong_CheckExact(delay))
+    int64_t delay_ns = -1;
+    if (name == names[AFTER_NS] && PyLong_CheckExact(delay)) {
         delay_ns = natural_number(delay);
-    else if (name == names[AFTER] && Py_TYPE(delay) == self->timers.delay_type && (days = part_of_delay(self, delay, DAYS)) >= 0 &&
-             days < DAYS_MAX)
-        delay_ns = ((days * 86400 + part_of_delay(self, delay, SECONDS)) * 1000000 + part_of_delay(self, delay, MICROSECONDS)) * 1000;
-    int64_t time_ns = delay_ns < 0 ? -1 : read_counter(self->context, self->timers.time_at);
-    return time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? -1 : deadline_ns;
+    } else if (name == names[AFTER] && Py_TYPE(delay) == self->timers.delay_type) {
+        int64_t days = part_of_delay(self, delay, DAYS);
+        if (days < 0 || days >= DAYS_MAX)
+            return -1;
+        int64_t seconds = days * 86400 + part_of_delay(self, delay, SECONDS);
+        delay_ns = (seconds * 1000000 + part_of_delay(self, delay, MICROSECONDS)) * 1000;
+    }
+    if (delay_ns < 0)
+        return -1;
+    int64_t time_ns = read_counter(self->context, self->timers.time_at);
+    int64_t deadline_ns;
+    if (time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns))
+        return -1;
+    return deadline_ns;
 }
 
 /* Return the deadline for `at=` or `at_ns=`. The result is negative if the call is left to Python, or if an
@@ -54,27 +67,35 @@ static int64_t deadline_after(const struct transaction *self, PyObject *name, Py
 static int64_t deadline_at(const struct transaction *self, PyObject *name, PyObject *time)
 {
     PyObject *cause = *context_slot(self, self->timers.cause_at);
-    if (self->timers.is_witnessed || (cause != Py_None && !PyUnicode_CheckExact(cause)) || time == Py_None)
+    int must_pass_on_cause = cause != Py_None && !PyUnicode_CheckExact(cause);
+    if (self->timers.is_witnessed || must_pass_on_cause || time == Py_None)
         return -1;
-    PyObject *new_ns = name == names[AT_NS] ? Py_NewRef(time) : PyObject_Vectorcall(self->timers.instant_ns, (PyObject *[]){time, name}, 2, NULL);
+    PyObject *new_ns;
+    if (name == names[AT_NS])
+        new_ns = Py_NewRef(time);
+    else
+        new_ns = PyObject_Vectorcall(self->timers.instant_ns, (PyObject *[]){time, name}, 2, NULL);
     int64_t deadline_ns = new_ns ? natural_number(new_ns) : -1;
     Py_XDECREF(new_ns);
     return deadline_ns;
 }
 
+/* Return the deadline for the one keyword argument of `set_timer`, whichever of the four it is. */
 static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObject *value)
 {
-    return (name == names[AT] || name == names[AT_NS] ? deadline_at : deadline_after)(self, name, value);
+    if (name == names[AT] || name == names[AT_NS])
+        return deadline_at(self, name, value);
+    return deadline_after(self, name, value);
 }
 
-/* Return whether a new timer is a *tick*: one by which a timer's handler soon runs itself again. This repeats
- * `tick_after` in ticks.py, but only for delays, since a timer's handler that sets a point in time is left to
- * Python. */
+/* Return TICK_SKIPS if a new timer is a *tick*, and otherwise NO_TICK. A tick is a timer by which a timer's handler
+ * soon runs itself again, and it may give way to other timers under load. This repeats `tick_after` in ticks.py, but
+ * only for delays, since a timer's handler that sets a point in time is left to Python. */
 static int tick_of(const struct transaction *self, PyObject *message_id, int64_t deadline_ns)
 {
     const struct timer_table *table = (struct timer_table *)self->timers.by_id;
     PyObject *running = *context_slot(self, self->timers.cause_at);
-    if (Py_TYPE(running) != table->timer_type)
+    if (Py_TYPE(running) != table->timer_type) /* the cause is a `Timer` only while that timer's handler runs */
         return NO_TICK;
     if (deadline_ns - read_counter(self->context, self->timers.time_at) > self->timers.tick_ns_max)
         return NO_TICK;
@@ -93,13 +114,14 @@ static int64_t first_timer_id(const struct transaction *self)
     int index_shift = timers->index_shift;
     int ordinal_shift = timers->ordinal_shift;
     int64_t first_id = 0;
+    /* From the entry `late_index` on, ids are packed closer together, so that they keep fitting into 64 bits. */
     if (timers->late_shift && index >= timers->late_index) {
         first_id = timers->late_index << index_shift;
         index -= timers->late_index;
         index_shift -= timers->late_shift;
         ordinal_shift -= timers->late_shift;
     }
-    if (index < 0 || index >> (62 - index_shift))
+    if (index < 0 || index >> (62 - index_shift)) /* the shifted index must fit into 62 bits */
         return -1;
     return first_id + (index << index_shift | ordinal << ordinal_shift);
 }
@@ -126,8 +148,10 @@ static int add_timer_output(struct transaction *self, struct buffered_timer time
     timer.head.actor_type = (uint16_t)PyLong_AsSize_t(self->current->id);
     timer.head.key_length = (uint16_t)key_bytes;
     uint8_t *room = fifo_room(&self->buffered, slot_padded(timer.head.length));
-    if (!room)
-        return PyErr_NoMemory() != NULL;
+    if (!room) {
+        PyErr_NoMemory();
+        return 0;
+    }
     memcpy(room, &timer, sizeof timer);
     memcpy(room + sizeof timer, PyBytes_AsString(key), key_bytes);
     memcpy(room + sizeof timer + key_bytes, body, body_bytes);
@@ -141,6 +165,7 @@ static int add_timer_output(struct transaction *self, struct buffered_timer time
     return done;
 }
 
+/* In the buffer, a `struct buffered_timer` is followed by the actor's key, and then by the encoded message. */
 static const uint8_t *key_of(const struct buffered_timer *timer) { return (const uint8_t *)(timer + 1); }
 static const uint8_t *body_of(const struct buffered_timer *timer) { return key_of(timer) + timer->head.key_length; }
 static size_t body_bytes_of(const struct buffered_timer *timer) { return timer->head.length - sizeof *timer - timer->head.key_length; }
@@ -164,9 +189,13 @@ static PyObject *add_new_timer(struct transaction *self, PyObject *message_id, i
     int64_t id = next_timer_id(self);
     struct buffered_timer timer = {{.id = (uint16_t)PyLong_AsSize_t(message_id), .kind = BUFFERED_TIMER}, id, deadline_ns,
                                    tick_of(self, message_id, deadline_ns)};
-    int done = id >= 0 && write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1) &&
-               add_timer_output(self, timer, body, length);
-    return done ? PyLong_FromLongLong(id) : NULL;
+    if (id < 0)
+        return NULL;
+    if (!write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1))
+        return NULL;
+    if (!add_timer_output(self, timer, body, length))
+        return NULL;
+    return PyLong_FromLongLong(id);
 }
 
 /* Encode a timer's message with the id and the codec that `struct actors` has for it, and add the
@@ -186,20 +215,31 @@ static PyObject *encode_new_timer(struct transaction *self, PyObject *id_and_cod
     size_t length = codec_encode(codec, message, body, self->output_integers);
     if (!length || (Py_ssize_t)length > self->message_bytes_max)
         return NULL;
-    if (!codec->has_forms) /* as in `emit` */
+    if (!codec->has_forms) /* as in `emit`, keep the message so that its memory can serve for another */
         reuse_later(self, message);
     return add_new_timer(self, message_id, deadline_ns, body, length);
 }
 
+/* Implement `context.set_timer`. C handles a call with the message and exactly one keyword, whose value follows the
+ * message in `arguments`. If any step declines without an exception, Python gets the whole call. */
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
-    struct transaction *self = count == 1 && keywords && Py_SIZE(keywords) == 1 ? ready_for_output(context) : NULL;
-    if (self)
+    int is_usual_call = count == 1 && keywords && Py_SIZE(keywords) == 1;
+    struct transaction *self = is_usual_call ? ready_for_output(context) : NULL;
+    PyObject *new_id = NULL;
+    if (self) {
         note_sent(self, arguments, count);
-    PyObject *id_and_codec = self ? look_up_class(self, self->current->timers, (PyObject *)Py_TYPE(arguments[0])) : NULL;
-    int64_t deadline_ns = id_and_codec && is_below_limit(self) ? deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1]) : -1;
-    PyObject *new_id = deadline_ns < 0 ? NULL : encode_new_timer(self, id_and_codec, deadline_ns, arguments[0]);
-    return new_id || PyErr_Occurred() ? new_id : call_context_method(context, "_set_timer", arguments, count, keywords);
+        PyObject *message = arguments[0];
+        PyObject *id_and_codec = look_up_class(self, self->current->timers, (PyObject *)Py_TYPE(message));
+        int64_t deadline_ns = -1;
+        if (id_and_codec && is_below_limit(self))
+            deadline_ns = deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1]);
+        if (deadline_ns >= 0)
+            new_id = encode_new_timer(self, id_and_codec, deadline_ns, message);
+    }
+    if (new_id || PyErr_Occurred())
+        return new_id;
+    return call_context_method(context, "_set_timer", arguments, count, keywords);
 }
 
 static int belongs_to(const struct timer *timer, long actor_type, const uint8_t *key, size_t key_bytes)
@@ -223,7 +263,7 @@ static int may_be_job(const struct transaction *self, PyObject *id)
 /* Return whether `check_timer` in cancellations.py is certain to accept this id. A result of 0 proves nothing. */
 static int can_surely_cancel(const struct transaction *self, int64_t id, PyObject *id_object)
 {
-    if (!id || !self->fails_lost_calls)
+    if (!id || !self->fails_lost_calls) /* 0 is always accepted, and older cluster versions accept any id */
         return 1;
     const struct timer *timer = timer_with_id((struct timer_table *)self->timers.by_id, &(struct timer_id){.low = (uint64_t)id});
     /* Unless it is a job's, an unknown id of an earlier command counts as a timer that has fired or was cancelled. */
@@ -236,12 +276,14 @@ static int can_surely_cancel(const struct transaction *self, int64_t id, PyObjec
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count == 1 && !keywords ? ready_for_output(context) : NULL;
-    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, self ? natural_number(arguments[0]) : -1, 0, NO_TICK};
-    if (cancellation.id < 0 || !can_surely_cancel(self, cancellation.id, arguments[0]))
+    int64_t id = self ? natural_number(arguments[0]) : -1;
+    if (id < 0 || !can_surely_cancel(self, id, arguments[0]))
         return call_context_method(context, "_cancel_timer", arguments, count, keywords);
+    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, id, 0, NO_TICK};
     return add_timer_output(self, cancellation, (const uint8_t *)"", 0) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* For Python: return the buffered timer with this id as a `Timer`, or None if there is none. */
 PyObject *buffered_timer(PyObject *module, PyObject *id)
 {
     (void)module;
@@ -275,10 +317,13 @@ int is_timer_output(const struct transaction *self, PyObject *output)
 
 static int has_schedules(const struct transaction *self) { return items_of(self->timers.schedules)->count != 0; }
 
+/* Remove a key from a mapping, if it is there. */
 static int discard(PyObject *mapping, PyObject *key)
 {
     int contains = PySequence_Contains(mapping, key);
-    return !contains || (contains > 0 && PyObject_DelItem(mapping, key) == 0);
+    if (contains < 0)
+        return 0;
+    return !contains || PyObject_DelItem(mapping, key) == 0;
 }
 
 int take_timer(struct transaction *self, struct timer *timer)
@@ -297,10 +342,13 @@ int take_timer(struct transaction *self, struct timer *timer)
 static int cancel(struct transaction *self, struct timer *timer, long actor_type, const uint8_t *key, size_t key_bytes)
 {
     int is_own = timer && belongs_to(timer, actor_type, key, key_bytes);
-    return !is_own || timer->message_id == EFFECT || take_timer(self, timer);
+    if (!is_own || timer->message_id == EFFECT)
+        return 1;
+    return take_timer(self, timer);
 }
 
-/* A command that deletes an actor is committed in Python, so the actor of a new timer exists. */
+/* Apply one unbuffered output: a `Timer`, a `SetTimer`, which commits itself, or a `CancelTimer`. A command that
+ * deletes an actor is committed in Python, so the actor of a new timer exists. */
 int commit_timer(struct transaction *self, PyObject *output)
 {
     struct timer_table *table = (struct timer_table *)self->timers.by_id;
@@ -341,7 +389,8 @@ int commit_buffered_timer(struct transaction *self)
     /* A handler often cancels a timer and sets another. The new one is then added first, so that the actor's entry
      * in the table is not removed and made again. */
     const struct buffered_timer *next = (const struct buffered_timer *)fifo_first(&self->buffered);
-    if (self->buffered.count && first->head.kind == BUFFERED_CANCELLATION && next->head.kind == BUFFERED_TIMER && next->id != first->id) {
+    int is_replacement = self->buffered.count && first->head.kind == BUFFERED_CANCELLATION && next->head.kind == BUFFERED_TIMER;
+    if (is_replacement && next->id != first->id) {
         fifo_drop_first(&self->buffered);
         if (!commit_buffered(self, next))
             return 0;
@@ -376,6 +425,7 @@ static int commit_outputs(struct transaction *self, PyObject *commit)
     if (!unbuffer_outputs(self))
         return 0;
     Py_ssize_t count = Py_SIZE(self->outputs);
+    /* If any of the remaining outputs needs Python, Python commits them all. */
     for (Py_ssize_t at = 0; at < count; at++) {
         if (self->timers.is_witnessed || !is_timer_output(self, PyList_GetItem(self->outputs, at))) {
             PyObject *new_none = PyObject_CallNoArgs(commit);
@@ -430,7 +480,7 @@ static const struct route *plain_route(struct transaction *self, PyObject *route
     return *new_message ? route : NULL;
 }
 
-/* Remove a timer and run it; `fired` is its `Timer`. Releases the message, and returns what `run_timer` does. */
+/* Remove a timer from the table and run it; `fired` is its `Timer`. Releases the message, and returns what `run_timer` does. */
 static PyObject *fire_timer(struct transaction *self, const struct route *route, struct timer *timer, PyObject *fired,
                             PyObject *new_message, Py_ssize_t ordinal, PyObject *commit)
 {
@@ -451,7 +501,10 @@ static PyObject *fire_timer(struct transaction *self, const struct route *route,
  * next one. Returns (the room that is left, the exception of the last timer or None).
  *
  * The budget has two parts: `count_max` timers, and `room`. `sizes` says by message id how much room a timer takes, and
- * any other takes `unlisted_size`. Timers with ids from `first_new_id` on were set in this entry. */
+ * any other takes `unlisted_size`. Timers with ids from `first_new_id` on were set in this entry. With
+ * `ticks_give_way`, the ticks that may skip time are left out. The arguments in parentheses are the fields of a `Turn`
+ * (due_timers.py). `routes` has the number of each timer's route by message id, and `commit` is the Python function
+ * that applies the outputs which C cannot. */
 PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
 {
     struct transaction *self = (struct transaction *)object;
@@ -461,13 +514,16 @@ PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
     unsigned long long now_ns, first_new_id;
     int ticks_give_way;
     if (!PyArg_ParseTuple(arguments, "O!n(KKnO!np)O!O", &PyList_Type, &fired, &room, &now_ns, &first_new_id, &count_max, &PyDict_Type,
-                          &sizes, &unlisted_size, &ticks_give_way, &PyDict_Type, &routes, &commit) || !note_decimal_context(self))
+                          &sizes, &unlisted_size, &ticks_give_way, &PyDict_Type, &routes, &commit))
+        return NULL;
+    if (!note_decimal_context(self))
         return NULL;
     while (room > 0 && Py_SIZE(fired) < count_max) {
         struct timer *timer = first_timer(table, ticks_give_way);
         if (!timer || timer->deadline_ns > now_ns)
             break;
-        if (timer->deadline_ns == now_ns && (timer->id.high || timer->id.low >= first_new_id))
+        int was_set_in_this_entry = timer->id.high || timer->id.low >= first_new_id; /* an id has two words */
+        if (timer->deadline_ns == now_ns && was_set_in_this_entry)
             break;
         PyObject *new_timer = timer_object(table, timer);
         const struct route *route = new_timer ? plain_route(self, routes, new_timer, timer, &new_message) : NULL;
@@ -495,31 +551,51 @@ PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
 static int find_delay_parts(struct timer_calls *self)
 {
     static const char *parts[DELAY_PARTS] = {"days", "seconds", "microseconds"};
-    for (int part = 0; part < DELAY_PARTS; part++)
-        if (!(self->delay_at[part] = member_offset(self->delay_type, parts[part], T_INT)))
+    for (int part = 0; part < DELAY_PARTS; part++) {
+        self->delay_at[part] = member_offset(self->delay_type, parts[part], T_INT);
+        if (!self->delay_at[part])
             return 0;
+    }
     return 1;
 }
 
+/* Fill a `struct timer_calls` from the dict that `_describe_timers` in transaction_executor.py has made. */
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type)
 {
     static const char *strings[NAMES] = {"after", "after_ns", "at", "at_ns", "commit", "jobs", "running"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
                                  "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", "late_index",
                                  "late_shift", "setting",  "instant_ns", "tick_ns_max",   NULL};
-    for (int at = 0; at < NAMES; at++)
-        if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
+    for (int at = 0; at < NAMES; at++) {
+        if (!names[at])
+            names[at] = PyUnicode_InternFromString(strings[at]);
+        if (!names[at])
             return 0;
-    return parse_named(described, "OO!O!O!O!O!O!y*niiLiO!OL", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
-                       &self->parked, table_type, &self->schedules, &PyType_Type,
-                       &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
-                       &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift,
-                       &PyType_Type, &self->setting.type, &self->instant_ns, &self->tick_ns_max) &&
-           find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", "tick", NULL}) &&
-           find_output_fields(&self->setting, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body",
-                                                               "schedule", "effect", "cause", "tick", NULL}) &&
-           find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
-           (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index")) &&
-           (self->cause_at = slot_offset(context_type, "_cause")) && (self->next_id_at = slot_offset(Py_TYPE(self->all), "next_id")) &&
-           find_delay_parts(self);
+    }
+    if (!parse_named(described, "OO!O!O!O!O!O!y*niiLiO!OL", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
+                     &self->parked, table_type, &self->schedules, &PyType_Type,
+                     &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
+                     &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift,
+                     &PyType_Type, &self->setting.type, &self->instant_ns, &self->tick_ns_max))
+        return 0;
+    if (!find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", "tick", NULL}))
+        return 0;
+    if (!find_output_fields(&self->setting, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body",
+                                                             "schedule", "effect", "cause", "tick", NULL}))
+        return 0;
+    if (!find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}))
+        return 0;
+    self->time_at = slot_offset(context_type, "time_ns");
+    if (!self->time_at)
+        return 0;
+    self->index_at = slot_offset(context_type, "_index");
+    if (!self->index_at)
+        return 0;
+    self->cause_at = slot_offset(context_type, "_cause");
+    if (!self->cause_at)
+        return 0;
+    self->next_id_at = slot_offset(Py_TYPE(self->all), "next_id");
+    if (!self->next_id_at)
+        return 0;
+    return find_delay_parts(self);
 }

@@ -19,6 +19,16 @@ These attributes describe what is running:
 - `_rules`: the behaviors of the active cluster version. An old log has to replay as it first ran,
   so a test of a rule keeps the old behavior in its other branch.
 
+Other terms:
+
+- The *outputs* (`_outputs`) are what a command has asked for besides its writes, such as events,
+  timers and effects. They take effect at the commit. C keeps some of them in a buffer of its own.
+- A `Route` says which method takes a message. The *keyless* actor holds the app's functions.
+- `_native.note_sent` says that a message has reached the context. A handler that builds a message
+  and never sends it fails (unsent_messages.c).
+- A *shape* is the description of a type by which C checks values (declared/shapes.py).
+- *Strict mode* (`_is_watched`) adds slow checks for development and tests.
+
 Context attributes are not in the undo log. A method that must have one rolled back registers that
 with `_native.on_rollback`.
 """
@@ -88,8 +98,10 @@ Touched = list[tuple[ActorType, bytes, Any]]
 """The actors that a transaction has reached: the type, the key and the instance of each."""
 
 Depths = dict[tuple[int, bytes], tuple[int, int]]
-"""Two numbers for each actor of a recursive type: an upper bound on its depth, which saves checks,
-and the bound above which it is measured again."""
+"""Two numbers for each actor of a recursive type, by its type id and key. Nesting is limited, but
+measuring it means walking the whole actor. So the first number is an upper bound on the actor's
+depth, which each command raises by the most that it can have added. The actor is only measured
+again once that bound exceeds the second number."""
 
 DEPTHS_KEPT_MAX = 100_000
 PATH_STEPS_MAX = 12
@@ -147,6 +159,7 @@ class TransactionContext(Context):
         self._encode_body = encoders.for_all()
         self._encode_reply = encoders.for_only(_reply_classes(self._app))
         if self._checks_outgoing:
+            # Make shapes for the outgoing messages whose values C's codecs do not check.
             classes = [*filter(_may_need_python, _outgoing_classes(self._app))]
             if self._rules.mistaken_values_refused:
                 classes += (route.message for route in self._app.results.values())
@@ -167,6 +180,8 @@ class TransactionContext(Context):
         return f"<Context at {self.position}>"
 
     def uuid(self) -> UUID:
+        """Return the running command's next UUID. It is derived from the cluster's secret key if
+        there is one. Otherwise it is one that `supply_uuids` has given, or else a random one."""
         index, ordinal = position = self._index, self._position[1]
         if self._mode == "query":
             self._check_handler("rng")
@@ -178,7 +193,9 @@ class TransactionContext(Context):
             number = self._given_uuids.pop().int
         else:
             return Context.uuid(self)
-        # Whatever its source, a UUID uses up 128 bits of `_rng`: now, or when that is created.
+        # Whatever its source, a UUID uses up 128 bits of the command's random generator, so that
+        # later random numbers do not depend on that source. If the command has no generator yet,
+        # the bits are skipped when it gets one.
         if has_rng:
             self._public_rng().getrandbits(128)
         self._uuid_position = position
@@ -194,13 +211,13 @@ class TransactionContext(Context):
         if guarded is not None:
             return self._call_as_declared(self.query, key, query, guarded)
         key, query = key_and_message(key, query)
-        route, encoded, copy = self._prepare_call("query", key, query)
+        route, key_bytes, decoded = self._prepare_call("query", key, query)
         if not route.actor.is_keyless and not self._exists(route.actor.cls, key):
             if self._checks_queries and not route.method.internal:
                 # The guard comes first, so that a refusal hides that the actor is missing.
-                self._check_query(route.message, encoded)
+                self._check_query(route.message, key_bytes)
             raise Rejected(f"there is no {route.actor.name} {key!r}")
-        return _unboxed(_native.call_actor(encoded, copy))
+        return _unboxed(_native.call_actor(key_bytes, decoded))
 
     def delete(self, *, cancel_effects: bool = False) -> None:
         if cancel_effects and not self._rules.lost_calls_fail:
@@ -212,16 +229,17 @@ class TransactionContext(Context):
         instance = state.actors[actor.id].get(key)
         if instance is None:
             return
-        # Refuse if this very command has started an effect of the actor.
+        # Refuse if this very command has started an effect of the actor. `_starts_position` is the
+        # position of the last command that has started anything, which mostly saves the search.
         if self._starts_position == (self._index, self._position[1]) and any(
             (output.actor_type, output.key, output.message_id) == (actor.id, key, EFFECT)
             for output in self._outputs
-            if type(output) is SetTimer
+            if type(output) is SetTimer  # An effect is stored as a timer.
         ):
             raise self._effect_would_be_lost()
         if state.timers.effects.by_key and self._rules.lost_calls_fail and not cancel_effects:
             self._cancellations().check_deletion()
-        self._put(Lifetime(actor.id, key, False))
+        self._put(Lifetime(actor.id, key, begins=False))
         if actor.indexes:
             _native.unindex_actor(instance)
         del state.actors[actor.id][key]
@@ -277,6 +295,7 @@ class TransactionContext(Context):
         return job.id
 
     def _job_cause(self, message_id: int) -> bytes:
+        """Return a hash that identifies a job which the running handler starts."""
         assert self._actor is not None
         return hash_of(self._identify_start((self._actor.id, self._key, message_id)))
 
@@ -310,8 +329,8 @@ class TransactionContext(Context):
         self._check_handler("ask")
         if guarded is not None:
             return self._call_as_declared(self._ask, key, command, guarded)
-        _, encoded, copy = self._prepare_call("handler", *key_and_message(key, command))
-        return _unboxed(_native.call_actor(encoded, copy))
+        _, key_bytes, decoded = self._prepare_call("handler", *key_and_message(key, command))
+        return _unboxed(_native.call_actor(key_bytes, decoded))
 
     def _call_as_declared(
         self, call: Callable[[Any, Any], Any], key: Any, message: object, guarded: bool
@@ -329,11 +348,13 @@ class TransactionContext(Context):
         return call(key, message)
 
     def _apply_guard(self, route: Route, key: bytes, *, remedy: str = "") -> None:
+        """Raise Forbidden unless the guard of a nested call admits the running request's caller."""
         self._note_read(route.actor, key)
         instances = self._state.actors[route.actor.id]
         if not self._without_checks(admits, route, instances, key, self.caller, self._read_time):
             reason = not_allowed_to_call(route, self._read_time)
-            # Clients and web servers know a missing verdict by the end of its text.
+            # A guard may be undecided, rather than refuse. Clients and web servers recognize that
+            # by the end of the text, so nothing may be appended to it.
             has_remedy = remedy and not is_undecided_guard(reason)
             raise Forbidden(f"{reason}; {remedy}" if has_remedy else reason)
 
@@ -348,27 +369,32 @@ class TransactionContext(Context):
     def _send(self, key: Any, message: object = None) -> None:
         _native.note_sent(key, message)
         self._check_handler("send")
-        _, encoded, copy = self._prepare_call(
+        _, key_bytes, decoded = self._prepare_call(
             "handler", *key_and_message(key, message), is_kept=True
         )
         self._check_send_depth(_native.send_depth())
         self._check_room()
-        _native.queue_send(encoded, copy)
+        _native.queue_send(key_bytes, decoded)
 
     def _prepare_call(
         self, kind: str, key: Key, message: object, *, is_kept: bool = False
     ) -> tuple[Route, bytes, object]:
-        """Return the route, the key as bytes, and the message as its receiver would decode it."""
+        """Return the route, the key as bytes, and the message as its receiver would decode it.
+
+        The message is encoded and decoded, so the receiver shares no object with the sender. `kind`
+        is the kind of method that the call needs. `is_kept` is for a send, which is delivered
+        later, and so counts among the outputs.
+        """
         route = self._app.route_for(type(message))
         if route.method.kind != kind:
             verbs = {"handler": "ask or send", "query": "query"}
             remedy = f"use context.{verbs.get(route.method.kind, 'set_timer')}"
             raise ContextMisuse(f"{route.method.name} is a {route.method.kind}: {remedy}")
-        encoded = self._encode_key(route.actor, key)
-        self._check_not_quarantined(route.actor, encoded)
+        key_bytes = self._encode_key(route.actor, key)
+        self._check_not_quarantined(route.actor, key_bytes)
         body = self._encode_kept(message) if is_kept else self._encode(message)
         try:
-            return route, encoded, route.decode(body)
+            return route, key_bytes, route.decode(body)
         except MemoryError:
             raise
         except Exception as error:
@@ -391,6 +417,7 @@ class TransactionContext(Context):
             return
         position, earlier_bytes = self._large_outputs
         total = len(body) + (earlier_bytes if position == self.position else 0)
+        # An app that allows more outputs than the default gets more bytes in proportion.
         outputs_max = max(OUTPUTS_MAX, self._limits.outputs_per_command_max)
         limit = LARGE_OUTPUTS_BYTES_MAX * outputs_max // OUTPUTS_MAX
         if total > limit:
@@ -402,6 +429,7 @@ class TransactionContext(Context):
         self._large_outputs = self.position, total
 
     def _count_start(self, starts: dict[Origin, int], origin: Origin) -> int:
+        """Count one more start for this origin, and return the count. A rollback undoes it."""
         starts[origin] = count = starts.get(origin, 0) + 1
         _native.on_rollback(starts.update, ((origin, count - 1),))
         return count
@@ -431,13 +459,13 @@ class TransactionContext(Context):
             return any(self._exists(subclass, key) for subclass in subclasses)
         actor = self._actor_type(cls)
         try:
-            encoded = actor.encode_key(key, takes_enums=self._rules.enums_as_keys)
+            key_bytes = actor.encode_key(key, takes_enums=self._rules.enums_as_keys)
         except OverflowError:
             if self._rules.huge_keys_missing:
                 return False
             raise
-        self._note_read(actor, encoded)
-        return encoded in self._state.actors[actor.id]
+        self._note_read(actor, key_bytes)
+        return key_bytes in self._state.actors[actor.id]
 
     def _subclasses(self, cls: type) -> list[type]:
         """Return the App's classes that a base stands for, or none if the App lists the base
@@ -450,18 +478,20 @@ class TransactionContext(Context):
         """Return what finds the actors of a class by their fields. For a base class, it combines
         the lookups of the subclasses."""
         # Try the cache. It is passed over if the read has to be noted in `_reads`.
-        known = None
+        cached = None
         if self._live_reads is not None:
-            known = self._tracked_lookups.get(cls)
+            cached = self._tracked_lookups.get(cls)
         elif self._reads is None:
-            known = self._lookups.get(cls)
-        if known is not None and known.scan_max == self._scan_max:
-            return known
+            cached = self._lookups.get(cls)
+        if cached is not None and cached.scan_max == self._scan_max:
+            return cached
         if cls not in self._app._types and (subclasses := self._subclasses(cls)):
             return CombinedLookup([self._own_lookup(subclass) for subclass in subclasses])
         return self._own_lookup(cls)
 
     def _own_lookup(self, cls: type) -> Lookup:
+        """Return the lookup of a class that the App itself lists. While ranges are recorded, it is
+        one that notes each range it reads. Otherwise the read counts as one of the whole type."""
         actor = self._actor_type(cls)
         if self._live_reads is None:
             self._note_read(actor, None)
@@ -474,6 +504,7 @@ class TransactionContext(Context):
         return lookups[cls]
 
     def _note_read(self, actor: ActorType, key: bytes | None) -> None:
+        """Note that a client's query depends on an actor, or without a key on its whole type."""
         if self._reads is not None and self._asking is not None:
             self._reads.add((actor.id, key))
 
@@ -486,7 +517,8 @@ class TransactionContext(Context):
         raise Rejected(f"{_named(actor, key)} already exists")
 
     def _missing(self, cls: type, key: Key) -> MissingActor:
-        _native.actor_exists(cls, key)  # A live query must see its creation.
+        # Asking notes the read, so that a live query runs again once the actor is created.
+        _native.actor_exists(cls, key)
         return MissingActor(cls, key)
 
     def _bound_to(self, instance: object) -> ContextOf:
@@ -519,6 +551,7 @@ class TransactionContext(Context):
         return command is not None and (command.actor, command.guard) == (route.actor, route.guard)
 
     def _check_creation(self, actor: ActorType, key: bytes) -> None:
+        """Raise if an actor with this key may not be created."""
         state = self._state
         self._check_not_quarantined(actor, key)
         if key in state.actors[actor.id]:
@@ -548,12 +581,13 @@ class TransactionContext(Context):
         fails the command only if the value is still in an actor, which this check finds out. Of
         the constraints, the first pass tests only the one that was violated.
         """
-        violated, StateCheck.violated = StateCheck.violated, None
+        violated = StateCheck.violated
+        StateCheck.violated = None
         with StateCheck.searching(lambda constraint: constraint is violated):
             self._check_whole(touched, growth, has_wrong_write)
         if has_wrong_write and self._app.shapes.has_constraints:
-            # The wrong write was to an object outside the state, and the writes after it are
-            # unchecked.
+            # The first pass has raised nothing, so the wrong write was to an object outside the
+            # state. But C stopped checking at that write, so now all constraints are tested.
             with StateCheck.searching(lambda _: True):
                 self._check_whole(touched, growth, True)
 
@@ -563,24 +597,30 @@ class TransactionContext(Context):
         shapes, depths = self._app.shapes, self._depths
         if len(depths) > DEPTHS_KEPT_MAX:
             depths.clear()
-        # If a key has had several instances, the last may be gone.
+        # A command may delete an actor and create it again, so one key may have several instances
+        # in `touched`, and `instances` keeps only the last. A rollback may have restored an earlier
+        # one, though, so newer rules first leave out those that are not in the state.
         if self._rules.restored_actors_checked:
             touched = [
-                (a, key, one) for a, key, one in touched if self._state.actors[a.id].get(key) is one
+                (actor, key, instance)
+                for actor, key, instance in touched
+                if self._state.actors[actor.id].get(key) is instance
             ]
-        for (actor, key), instance in {(visit[0], visit[1]): visit[2] for visit in touched}.items():
-            name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
+        instances = {(actor, key): instance for actor, key, instance in touched}
+        for (actor, key), instance in instances.items():
+            address = actor.id, key
+            is_recursive = shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:
                 continue  # The actor was deleted, or its creation was rolled back.
-            # An actor without an entry gets a bound of -1, so that it is measured now.
-            depth, due = depths.get(name, (0, -1))
+            # An actor without an entry gets a threshold of -1, so that it is measured now.
+            depth, measure_above = depths.get(address, (0, -1))
             depth += growth
-            if has_wrong_write or (is_recursive and depth > due):
-                depth, due = self._measure(actor, key, instance)
+            if has_wrong_write or (is_recursive and depth > measure_above):
+                depth, measure_above = self._measure(actor, key, instance)
                 # After a rollback the actor may be deeper again.
-                _native.on_rollback(self._forget_depth, name)
+                _native.on_rollback(self._forget_depth, address)
             if is_recursive:
-                depths[name] = depth, due
+                depths[address] = depth, measure_above
 
     def _measure(self, actor: ActorType, key: bytes, instance: object) -> tuple[int, int]:
         """Check an actor, and return its entry in `_depths`."""
@@ -598,8 +638,8 @@ class TransactionContext(Context):
         near_limit("levels of nesting", depth, limit, LEVELS_REMEDY, at=self._handler())
         return depth, limit
 
-    def _forget_depth(self, name: tuple[int, bytes]) -> None:
-        self._depths.pop(name, None)
+    def _forget_depth(self, address: tuple[int, bytes]) -> None:
+        self._depths.pop(address, None)
 
     def _copy_answer(self, answer: object, touched: Touched) -> object:
         """Return a deep copy of an answer that still refers to the same actors."""
@@ -620,17 +660,21 @@ class TransactionContext(Context):
     def _keep_fields(
         self, error: BaseException, touched: Touched, written: list[object] | None = None
     ) -> None:
-        """Copy the fields of a rejection, which may be parts of the state, before the rollback. If
-        a calling actor may catch it, copy only the fields that lead to something that was
-        `written`."""
+        """Copy the fields of a rejection before the rollback. They may be parts of the state, and
+        must still show what the handler saw.
+
+        `written` is None if the whole command has failed. For a nested call, whose caller may catch
+        the rejection, it has the objects that the call wrote. Only the fields that may lead to one
+        of those are copied then.
+        """
         if not isinstance(error, Rejected) or not self._rules.typed_rejections:
             return
         supply_reason(error)
         for name in filter(is_field_name, [*vars(error)]):
             value = vars(error)[name]
-            if type(value) not in UNTOUCHED and (
-                written is None or lost_writes.may_hold(value, written)
-            ):
+            if type(value) in UNTOUCHED:  # A scalar needs no copy.
+                continue
+            if written is None or lost_writes.may_hold(value, written):
                 with suppress(Exception):  # What cannot be copied is not part of the state.
                     vars(error)[name] = self._copy_answer(value, touched)
 
@@ -687,10 +731,8 @@ class TransactionContext(Context):
         near_limit(what, count, limit, CHANGES_REMEDY, at=self._handler())
 
     def _many_outputs(self, count: int) -> None:
-        what, limit = (
-            "sends, events and timers in one command",
-            self._limits.outputs_per_command_max,
-        )
+        what = "sends, events and timers in one command"
+        limit = self._limits.outputs_per_command_max
         near_limit(what, count, limit, OUTPUTS_REMEDY, at=self._handler())
 
     def _watch_actor(self, actor: ActorType, key: bytes) -> None:
@@ -700,7 +742,8 @@ class TransactionContext(Context):
             self._reads.add((actor.id, key))
         if (actor, key) not in self._before:
             instance = self._state.actors[actor.id].get(key)
-            if instance is not None:  # A test may have set its fields.
+            # A test may have set the actor's fields directly, so their values are not tracked yet.
+            if instance is not None:
                 self._app.shapes.classes[actor.cls].adopt(instance)
             encode = partial(self._strict_schedule.encode_if_due, actor, key, self.position[0])
             self._before[actor, key] = _native.unlogged(encode, instance)
@@ -712,7 +755,8 @@ _native.set_private_event_class(EmitTo)
 
 @define
 class ContextOf:
-    """The context of an actor other than the one whose method runs."""
+    """The context of an actor other than the one whose method runs. It reads each attribute of the
+    real context, and calls each method, as if that other actor were running."""
 
     _context: Context
     _instance: object
@@ -766,6 +810,7 @@ def _path_text(path: list[Any]) -> str:
     """Return a path as text. C lists the steps from the inside out. Each is a field's name, or a
     tuple that holds a key or an index."""
     steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
+    # If the innermost step is a key that has violated a constraint, the error must not quote it.
     if path and type(path[0]) is not str and _is_secret(path[0][0]):
         steps[-1] = "[a key]"
     return "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
@@ -780,7 +825,9 @@ def _wrong_value_at(path: list[Any], text: str) -> WrongValue:
 def _is_secret(key: object) -> bool:
     """Return whether a key is the value that has violated a constraint. An int never counts, since
     it may be a list's index."""
-    is_culprit = any(type(each) is type(key) and each == key for each in StateCheck.culprits)
+    is_culprit = any(
+        type(culprit) is type(key) and culprit == key for culprit in StateCheck.culprits
+    )
     return is_culprit and type(key) is not int and RUNNING_ENTRY.rules.access_offered
 
 

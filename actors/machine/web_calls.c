@@ -28,6 +28,9 @@ static struct stack_limits renew_stack_allowance(const struct command_loop *self
     return allow_stack(((struct handler_times *)self->handlers)->calls_max);
 }
 
+/* Run the command inside a RunOnce, and return its answer. The arguments are its message id, version, key and body.
+ * `self->enclosing` is the execution of the RunOnce itself. The command gets a copy of it, and so has the same
+ * session. */
 PyObject *run_enclosed(PyObject *object, PyObject *arguments)
 {
     struct command_loop *self = (struct command_loop *)object;
@@ -55,7 +58,8 @@ PyObject *run_enclosed(PyObject *object, PyObject *arguments)
 
 typedef PyObject *query_step(struct command_loop *self, struct target *target, const struct execution *execution, PyObject *instance);
 
-/* Find the actor of an enclosed query, and run one step for it: its guard, or its handler. */
+/* Find the actor of an enclosed query, and run one step for it: its guard, or its handler. The arguments are the
+ * query's message id, version, key and body, and the caller. */
 static PyObject *take_step(struct command_loop *self, PyObject *arguments, query_step *step)
 {
     struct execution execution = {0};

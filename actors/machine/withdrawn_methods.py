@@ -1,8 +1,10 @@
 """Refuses requests from the web for methods that a release no longer exposes.
 
-A web server decides what is exposed, and a replica runs the guards. If a release removes both `web=True`
-and `allow=`, a request could pass the old build's first check and the new build's second, although
-each build refuses it. So a request carries a *stamp*, which says what the web server has relied on:
+A request from the web passes two checks: the web server checks that its method is exposed, and a
+replica runs the method's guard. During a release, they may use different builds. If the release
+removes both `web=True` and `allow=`, the old web server exposes the method and the new replica has
+no guard for it, although each build alone would refuse the request. So a request carries a *stamp*,
+which says what the web server has relied on:
 
 - the stamp of a build: that this build exposes the method;
 - WHILE_GUARDED: that the method admits only particular users (runtime/web/access/own_list.py);
@@ -45,12 +47,15 @@ def is_withdrawn(app: App, state: State, message_id: int, stamp: int) -> bool:
 
 
 def cancel_withdrawn_wills(wills: Wills, old: App, new: App, rules: Rules) -> None:
-    """Cancel the wills of the methods that a release withdraws. A *will* is a command that runs
-    when its page disconnects. Any user can register a will, and only the new build's guard would
-    check it. The same holds for an admitted will, once its actor is deleted."""
+    """Cancel the wills of the methods that a release from `old` to `new` withdraws.
+
+    A *will* is a command that runs when its page disconnects. Any user can register a will, and its
+    guard is only checked when it runs, so a release that removes the guard would let it through.
+    Even a will that its guard has admitted in advance is checked again once its actor is deleted.
+    """
     guarded = {id for id in old.commands if _names_callers(old, id)}
     withdrawn = {id for id in guarded - new.web_ids if not _keeps_wills(old, new, id)}
-    if rules.open_wills_cancelled:
+    if rules.open_wills_cancelled:  # Newer versions also cancel those of unguarded methods.
         withdrawn |= (_for_pages(old) - _for_pages(new)) - guarded
     if withdrawn:
         wills.cancel_all(withdrawn)
@@ -73,6 +78,7 @@ def _keeps_wills(old: App, new: App, id: int) -> bool:
 
 
 def _names_callers(app: App, id: int) -> bool:
+    """Return whether the method's guard admits only particular users."""
     route = app.commands.get(id) or app.queries.get(id)
     return route is not None and admitted_by(route.allow).names_callers
 
@@ -80,10 +86,10 @@ def _names_callers(app: App, id: int) -> bool:
 def _identifies_active_build(state: State, stamp: int) -> bool:
     """Whether the stamp can only be that of the active build. A frame has room for few stamps, so a
     replaced or rolled-back build may have the same one."""
-    active = _name_in(state.build)
+    active_name = _name_in(state.build)
     earlier = map(_name_in, (state.previous_build, state.previous_code))
-    replaced = {*earlier, state.withdrawn_build} - {active, ""}
-    return stamp == _stamp_for(active) and stamp not in map(_stamp_for, replaced)
+    replaced = {*earlier, state.withdrawn_build} - {active_name, ""}
+    return stamp == _stamp_for(active_name) and stamp not in map(_stamp_for, replaced)
 
 
 def _name_in(build: bytes) -> str:

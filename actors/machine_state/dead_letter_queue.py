@@ -8,7 +8,11 @@ An item is *orphaned* once its actor was deleted. Marking each item would make a
 each item has a serial number instead, and the queue records the first serial of each living actor.
 A deletion only removes that record. An item is then orphaned if its actor has no such record, or if
 the record is later than the item, as it is for a new actor with the same key. The serials are not
-replicated. Orphans are sorted by age only when a sweep asks for the oldest.
+replicated. Orphans are sorted by age only when a sweep asks for the oldest. A *sweep* removes
+old data (machine/sweeps.py), and an item's age is the deadline of its timer.
+
+An item's *name* is the id of its timer, or the key of its effect. Its *owner* is its actor. In the
+private methods, `key` is an owner packed into bytes by `_key_of`.
 """
 
 from collections.abc import Callable, Iterator, MutableMapping
@@ -88,6 +92,7 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
         del self._encoded[name]
 
     def _has_owner(self, serial: int, item: Dropped) -> bool:
+        """Return whether the actor for which an item was added still exists."""
         first = self._first_serials.get(_key_of(item.timer.owner))
         return not item.is_orphaned and first is not None and first <= serial
 
@@ -101,6 +106,8 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
             self._names_by_owner[key] = Table({names: None, name: None})
 
     def _remove_from_owner(self, name: Name) -> None:
+        """Remove a name from all tables but `_encoded`. The records of an actor go with its last
+        item."""
         self._out_of_order.pop(name, None)
         _, item = self._decode(self._encoded[name])
         key = _key_of(item.timer.owner)
@@ -140,11 +147,12 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
     def names(self, skip: int, count: int) -> list[Name]:
         """Return `count` names after the first `skip`, oldest first. This decodes no item, and
         counts from the nearer end."""
-        left = max(0, len(self) - skip)
-        count = min(count, left)
-        if skip < left:
+        remaining = max(0, len(self) - skip)
+        count = min(count, remaining)
+        if skip < remaining:
             return [*islice(self._encoded, skip, skip + count)]
-        return [*islice(reversed(self._encoded), left - count, left)][::-1]
+        newest_first = [*islice(reversed(self._encoded), remaining - count, remaining)]
+        return newest_first[::-1]
 
     def oldest(self) -> Dropped | None:
         """The item that was added first."""
@@ -171,7 +179,7 @@ class DeadLetterQueue(MutableMapping[Name, "Dropped"]):
             deadline_ns, name = self._orphans[0]
             if name in self._encoded and self._deadline_if_orphaned(name) == deadline_ns:
                 return deadline_ns, name
-            heappop(self._orphans)
+            heappop(self._orphans)  # The item is gone, or its name now belongs to another.
         return None
 
     def _sort_orphans(self) -> None:

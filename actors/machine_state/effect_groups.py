@@ -9,7 +9,8 @@ A class has *groups*, and a group has *receivers*. Only a host has several: any 
 receiver. The effects that have no group share the name "".
 
 No host has a "/" or a "#", so the kinds cannot be confused. A name follows from the stored effect
-alone, and none of the app's code runs. Pauses are stored under these names, so changing one takes a rule.
+alone, and none of the app's code runs. Pauses are stored under these names, which are
+therefore replicated: a change to how they are made needs a new cluster version.
 """
 
 import re
@@ -51,10 +52,12 @@ _decode_plain_value = msgspec.msgpack.Decoder(str | int).decode
 
 
 def receiver_of(effect: PendingEffect, field: str | None) -> str:
-    """The name of the effect's receiver. `field` is the one that its class declares as the group."""
+    """Return the name of the effect's receiver. `field` is the field that its class declares as the
+    group, or None if the class declares none."""
     if field is not None:
         return f"{effect.message_id}/{field}={_text_of_field(effect.body, field)}"
-    # `in` would first try to read its operand as an integer, which raises.
+    # Most effects have no URL, and need no decoding. `find` is faster than `in`, which first tries
+    # to read its operand as an integer, and has to discard the exception.
     if effect.body.find(b"://") < 0:
         return ""
     host = _host_of(effect)
@@ -76,12 +79,13 @@ def _receiver_on_host(effect: PendingEffect, host: str) -> str:
     except UNREADABLE:
         call = _Call(_decode_url(effect.body).url)
     headers = sorted((name.lower(), value) for name, value in call.headers.items())
-    credentials = [header for header in headers if header[0] not in HEADERS_OF_ONE_CALL]
+    credentials = [(name, value) for name, value in headers if name not in HEADERS_OF_ONE_CALL]
     return RECEIVER_MARK + _digest(msgspec.msgpack.encode((call.url, credentials))) + host
 
 
 def group_in(name: str) -> str:
-    """The group of a receiver; any other name as it is."""
+    """Return the host in a receiver's name, which follows the mark and the hexadecimal digest. Any
+    other name is its own group, and is returned as it is."""
     is_receiver = name.startswith(RECEIVER_MARK)
     return name[len(RECEIVER_MARK) + 2 * DIGEST_BYTES :] if is_receiver else name
 

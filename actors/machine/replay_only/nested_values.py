@@ -1,8 +1,9 @@
 """Fails a method that leaves a wrongly typed value in a list, dict or nested object of its actor.
 
-This file describes the declared types, and nested_values.c checks a bounded number of values after
-each method. The next snapshot finds what that misses (snapshot/round_trip.py). The bundled actors
-rely on their tests instead, which check all values.
+It serves the old cluster versions that have no rollback (quarantining.py). This file describes each
+declared type as a `Shape`, and nested_values.c checks a bounded number of values against those
+shapes after each method. The next snapshot finds what that misses (snapshot/round_trip.py). The
+actors that come with leftfold are not checked here, since their tests check all values.
 """
 
 from collections.abc import Callable
@@ -20,9 +21,11 @@ Method = Callable[[Any, Any, Any], Any]
 Shape = dict[type, Any] | None
 """The classes that a value may have, each with its contents; None: any. The contents are None for a
 scalar, `(item,)` for a sequence, `(key, value)` for a mapping, a list of shapes for a fixed-length
-tuple, and the shapes of its fields by name for a nested object."""
+tuple, and the shapes of its fields by name for a nested object. For example, the shape of
+`list[int] | None` is `{list: ({int: None},), NoneType: None}`."""
 
 OWN_ACTORS = __name__.removesuffix("machine.replay_only.nested_values")
+"""The prefix of the modules whose actors come with leftfold."""
 
 
 def shapes_of(cls: type) -> dict[str, Shape]:
@@ -30,45 +33,52 @@ def shapes_of(cls: type) -> dict[str, Shape]:
     its MessageCodec leaves out."""
     if cls.__module__.startswith(OWN_ACTORS):
         return {}
-    parts: dict[type, dict[str, Shape]] = {}
-    _shape(inspect.type_info(cls), parts)
-    plain = dict(state_fields(cls))
-    return {name: shape for name, shape in parts[cls].items() if name not in plain}
+    record_shapes: dict[type, dict[str, Shape]] = {}
+    _shape(inspect.type_info(cls), record_shapes)
+    checked_by_codec = dict(state_fields(cls))
+    return {
+        name: shape for name, shape in record_shapes[cls].items() if name not in checked_by_codec
+    }
 
 
 def checked(method: Method, cls: type, shapes: dict[str, Shape] | None) -> Method:
-    """The method, followed by the check of these fields."""
+    """Wrap a method so that the fields in `shapes` are checked after each call."""
     return _native.with_check(method, cls, shapes) if shapes else method
 
 
-def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
-    """Return the shape of a type. `parts` has the classes seen so far, since they may be
-    recursive."""
+def _shape(info: inspect.Type, record_shapes: dict[type, dict[str, Shape]]) -> Shape:
+    """Return the shape of a type. `record_shapes` collects the shapes of the fields of each
+    class that has been seen so far, so that a class which refers to itself is described once."""
     if hint := table_hint(info):
         return {
-            Table: tuple(_shape(inspect.type_info(argument), parts) for argument in get_args(hint))
+            Table: tuple(
+                _shape(inspect.type_info(argument), record_shapes) for argument in get_args(hint)
+            )
         }
     match info:
         case inspect.Metadata():
-            return _shape(info.type, parts)
+            return _shape(info.type, record_shapes)
         case inspect.UnionType():
-            shapes = [_shape(member, parts) for member in info.types]
+            shapes = [_shape(member, record_shapes) for member in info.types]
             merged = {cls: inside for shape in shapes if shape for cls, inside in shape.items()}
+            # If one member of the union accepts any value, so does the union.
             return merged if all(shapes) else None
         case inspect.ListType():
-            return {list: (_shape(info.item_type, parts),)}
+            return {list: (_shape(info.item_type, record_shapes),)}
         case inspect.VarTupleType():
-            return {tuple: (_shape(info.item_type, parts),)}
+            return {tuple: (_shape(info.item_type, record_shapes),)}
         case inspect.TupleType():
-            return {tuple: [_shape(item, parts) for item in info.item_types]}
+            return {tuple: [_shape(item, record_shapes) for item in info.item_types]}
         case inspect.DictType():
-            return {dict: (_shape(info.key_type, parts), _shape(info.value_type, parts))}
+            return {
+                dict: (_shape(info.key_type, record_shapes), _shape(info.value_type, record_shapes))
+            }
         case inspect.DataclassType() if not get_args(info.cls):
-            if info.cls not in parts:
-                fields = parts[info.cls] = {}
+            if info.cls not in record_shapes:
+                fields = record_shapes[info.cls] = {}
                 for field in info.fields:
-                    fields[intern(field.name)] = _shape(field.type, parts)
-            return {info.cls: parts[info.cls]}
+                    fields[intern(field.name)] = _shape(field.type, record_shapes)
+            return {info.cls: record_shapes[info.cls]}
         case inspect.EnumType():
             return {info.cls: None}
         case inspect.LiteralType():

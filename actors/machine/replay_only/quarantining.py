@@ -13,6 +13,11 @@ How an execution ends:
   service.
 - A query raises. That is only its answer, because a query runs on one replica.
 MemoryError and an interrupt from outside are raised to the caller: the state is unusable then.
+
+A handler's *outputs* are its sends, events and timers. A *hold* keeps events until an exporter has
+read them. `_is_watched` means strict mode, which compares an actor's bytes before and after a
+handler. `_execute` runs a command, `_execute_without_reply` a timer or an effect's result, and
+`_answer_query` a query. `_end` and `_fail` turn an exception into one of the endings above.
 """
 # pyright: reportPrivateUsage=false
 
@@ -46,8 +51,9 @@ class QuarantiningExecutor(Executor):
         )
 
     def _prepare(self) -> None:
-        # The actors to which the running command has sent, and the method that runs, for a failure.
+        # The actors to which the running command has sent messages. A failure quarantines them.
         self._touched: list[tuple[ActorType, bytes]] = []
+        # The method of the send that is being delivered, or "" while the first handler runs.
         self._method = ""
         # Gets (actor type id, key) of each actor that a command reaches; None if nobody observes.
         self._changed: set[Any] | None = None
@@ -56,8 +62,9 @@ class QuarantiningExecutor(Executor):
         self._saved: SavedActors | None = None
         # Whether a command that cannot be undone may exceed those limits by a reserve.
         self._has_reserve = self._rules.shared_limits_refused
-        posts = any(route.method.kind == "on_returned" for route in self._app.results.values())
-        if posts and self._has_reserve:
+        # An app with an @on_returned method posts messages to other clusters, which takes holds.
+        has_posts = any(route.method.kind == "on_returned" for route in self._app.results.values())
+        if has_posts and self._has_reserve:
             self.committer.holds = self._state.streams.holds
 
     def targets(self) -> dict[int, dict[str, Any]]:
@@ -67,18 +74,20 @@ class QuarantiningExecutor(Executor):
         self._changed = changed
 
     def _reach(self, actor: ActorType, key: bytes) -> None:
+        """Make this the running actor, and note that the command may change it."""
         self.context._actor = actor
         self.context._key = key
         if self._changed is not None:
             self._changed.add((actor.id, key))
 
     def _execute(self, target: Target, key: bytes, message: object) -> Answer:
-        _, instances, call, replies, actor, _, row, state = target
+        _, instances, call, replies, actor, _, row, state_codec = target
         instance = instances.get(key)
         context = self.context
         self._reach(actor, key)
         before = strict_mode.encoded(actor, key, instance) if self._is_watched else b""
         created = instance is None
+        # If a shared limit is reached, save the actor, so that the command can be refused.
         if (
             len(self.committer.timers) >= self.committer.timers_max
             or len(self.committer.holds or ()) >= self.committer.holds_max
@@ -89,13 +98,13 @@ class QuarantiningExecutor(Executor):
             if created:
                 instance = self._create(actor, key)
             result: object = self.handlers.call(row, call, instance, message, context)
-            if state is not None:
-                self._check(state, instance)
+            if state_codec is not None:
+                self._check(state_codec, instance)
             reply_id = replies.get(type(result))
             if reply_id is None:
                 raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
             # Encode the reply before the sends run, since they may change what it refers to.
-            text = self.encode(result) if reply_id else b""
+            body = self.encode(result) if reply_id else b""
             if self.outputs:
                 self.commit()
         except FATAL:
@@ -109,9 +118,9 @@ class QuarantiningExecutor(Executor):
         if self._is_watched:
             strict_mode.check_command(self._app, self._state, (actor, key), self._touched, result)
             self._touched.clear()
-        if len(text) > self._limits.reply_bytes_max:
-            return Status.REPLY_TOO_LARGE, 0, b"the reply has %d bytes" % len(text)
-        return OK, reply_id, text
+        if len(body) > self._limits.reply_bytes_max:
+            return Status.REPLY_TOO_LARGE, 0, b"the reply has %d bytes" % len(body)
+        return OK, reply_id, body
 
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> None:
         actor, context = target.actor, self.context
@@ -175,10 +184,10 @@ class QuarantiningExecutor(Executor):
         self._state.actors_count += 1
         return instance
 
-    def _check(self, state: _native.MessageCodec, instance: Any) -> None:
+    def _check(self, state_codec: _native.MessageCodec, instance: Any) -> None:
         """Raise if the handler left a value in the actor's fields that no snapshot can hold."""
         try:
-            state.check(instance)
+            state_codec.check(instance)
         except AttributeError, TypeError, OverflowError:
             if not self._is_watched:  # Strict mode checks the whole actor, and gives more detail.
                 raise
@@ -254,8 +263,12 @@ class QuarantiningExecutor(Executor):
         return self.answers.text(Status.REJECTED, reason_of(error))
 
     def _save(self, actor: ActorType, key: bytes, is_new: bool) -> None:
-        """Ensure that the command can be undone or may use the reserve, now that a shared limit is
-        reached."""
+        """Try to save an actor before its handler runs, so that the command can be undone if it
+        exceeds a shared limit. If the actor is not saved, the command cannot be undone.
+
+        Under the rules that have a reserve, such a command may use the reserve instead. The rules
+        before those save only the command's own actor, and only if it is new or may set timers.
+        """
         assert self._saved is not None
         if self._has_reserve:
             is_saved = self._saved.add(actor, key)
@@ -290,14 +303,16 @@ class QuarantiningExecutor(Executor):
         quarantine = Quarantine(
             context._index, self._position[1], str(code), name, describe_error(error)
         )
-        for actor, touched in [(target.actor, key), *self._touched]:
+        for actor, actor_key in [(target.actor, key), *self._touched]:
             marked = quarantine
             if self._rules.differences_settled:
+                # The code becomes LOST_STATE if the actor's state would not survive a snapshot.
                 instances = self._state.actors[actor.id]
-                marked = quarantines.marked(quarantine, actor, instances.get(touched))
+                marked = quarantines.marked(quarantine, actor, instances.get(actor_key))
+                # Replacing the actor with what its bytes decode to may give it a state that does.
                 may_repair = marked.code == Code.LOST_STATE and self._rules.failed_state_kept
-                if may_repair and quarantines.read_back(actor, instances, touched):
-                    marked = quarantines.marked(quarantine, actor, instances[touched])
-            self._state.quarantined.setdefault((actor.id, touched), marked)
+                if may_repair and quarantines.read_back(actor, instances, actor_key):
+                    marked = quarantines.marked(quarantine, actor, instances[actor_key])
+            self._state.quarantined.setdefault((actor.id, actor_key), marked)
         self._drop_outputs()
         return self.answers.text(Status.FAILED, self._state.quarantined[target.actor.id, key])

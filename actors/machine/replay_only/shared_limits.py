@@ -1,8 +1,11 @@
-"""The limits that all actors share: timers and holds. One actor may exhaust them for another.
+"""Lets cluster versions without rollback refuse a command that exceeds a limit which all actors
+share. These are the limits on timers, and on *holds*, which keep events for exporters. One actor
+may exhaust them for another.
 
-While one is reached, each actor is saved before its handler runs, so that the command can be undone
-and refused. That is too slow for a large actor, and timers and results have nobody to refuse. They
-may use a reserve beyond the limit. Once half of it is used, large actors are saved as well.
+While such a limit is reached, each actor is saved before its handler runs, so that the command can
+be undone and refused. Saving is too slow for a large actor, and a timer or an effect's result has
+no client to refuse. Those handlers may therefore use a *reserve* beyond the limit. Once half of the
+reserve is used, large actors are saved as well.
 
 The numbers here affect replies: changing one requires a new rule (rules.py).
 """
@@ -38,6 +41,7 @@ class SavedActors:
     def add(self, actor: ActorType, key: bytes, *, of_any_size: bool = False) -> bool:
         """Save an actor whose handler runs next. Returns whether it was saved."""
         instance = self._state.actors[actor.id].get(key)
+        # A missing actor is saved as None, and one that was saved earlier keeps that first state.
         if instance is None or (actor, key) in self._bodies:
             self._bodies.setdefault((actor, key), None)
             return True
@@ -67,21 +71,22 @@ class SavedActors:
 
 
 def _is_small(instance: object) -> bool:
+    """Return whether an actor has at most SMALL_VALUES_MAX values, counting all nested ones."""
     values: list[Any] = [instance]
     for value in values:  # The list grows during the loop.
         cls = cast(type[Any], type(value))
         if cls in (int, str, bytes, float, bool):
             continue
-        parts: Any = ()
+        children: Any = ()
         if issubclass(cls, list | tuple):
-            parts = value
+            children = value
         elif issubclass(cls, dict | Table):
-            parts = value.values()
+            children = value.values()
         elif attrs.has(cls):
-            parts = [getattr(value, field.name) for field in attrs.fields(cls)]
-        if len(values) + len(parts) > SMALL_VALUES_MAX:
+            children = [getattr(value, field.name) for field in attrs.fields(cls)]
+        if len(values) + len(children) > SMALL_VALUES_MAX:
             return False
-        values.extend(parts)
+        values.extend(children)
     return True
 
 

@@ -74,7 +74,8 @@ class AccessRequests:
     _for_any_sender: dict[tuple[int, bytes], set[str]] = field(
         factory=dict[tuple[int, bytes], set[str]], init=False
     )
-    """Whom each actor's @audience method has named without asking for the sender."""
+    """A cache of the audiences that are the same for every sender, by actor type and key. An
+    audience is stored here if the @audience method has named it without asking for the sender."""
     _hears_anyone: dict[tuple[int, bytes, str], bool] = field(
         factory=dict[tuple[int, bytes, str], bool], init=False
     )
@@ -87,7 +88,13 @@ class AccessRequests:
         return access_rules(self.app, stamp, build_checksum(self.state.build))
 
     def check_readers(self, request: requests.CheckReaders) -> requests.AdmittedReaders:
-        """The callers who are in the audience of each actor."""
+        """Return the callers who are in the audience of each actor.
+
+        The request is *outdated* if another build is active than the one under which the readers
+        have subscribed, or if a function no longer names the audience. In the answer, an actor's
+        number is its position in the request. `undecided` has the actors whose audience depends on
+        the hidden time, and `doubtful` has the callers whose verdict is None.
+        """
         if request.build not in (None, build_checksum(self.state.build)):
             return requests.AdmittedReaders([], is_outdated=True)
         if not len(request.actors) == len(request.events) == len(request.senders):
@@ -97,13 +104,15 @@ class AccessRequests:
             if actor and actor.audience_of(event).admits not in (Admits.LISTED, Admits.CURRENT):
                 return requests.AdmittedReaders([], is_outdated=True)
         read_time = self.executor.read_time
-        callers: list[list[str]] = []
+        admitted: list[list[str]] = []
         undecided: list[int] = []
         doubtful: list[tuple[int, str]] = []
         questions = zip(request.actors, request.events, request.senders, strict=True)
-        for number, (asked, event, sender) in enumerate(questions):
-            verdicts, refusals = read_time.count_refusals(self.judge_readers, *asked, event, sender)
-            callers.append(_admitted(verdicts))
+        for number, ((actor_type, key, readers), event, sender) in enumerate(questions):
+            verdicts, refusals = read_time.count_refusals(
+                self.judge_readers, actor_type, key, readers, event, sender
+            )
+            admitted.append(_admitted(verdicts))
             doubtful += ((number, caller) for caller in verdicts if verdicts[caller] is None)
             if refusals:
                 undecided.append(number)
@@ -111,7 +120,7 @@ class AccessRequests:
             self.state.first_events.position_of((id, key)) for id, key, _ in request.actors
         )
         return requests.AdmittedReaders(
-            callers,
+            admitted,
             first_events=tuple(positions),
             undecided=tuple(undecided),
             obstacle=read_time.obstacle,
@@ -119,7 +128,8 @@ class AccessRequests:
         )
 
     def find_session(self, request: requests.FindSession) -> requests.SessionOwner:
-        """Whether a session belongs to a user, and under which id a guest has it."""
+        """Say whether a session belongs to a user, and whether a guest who chooses its id gets an
+        *alias*: another id that is derived from the chosen one (protocol/guest_sessions.py)."""
         session = self.state.sessions.find(request.session)
         has_caller = session is not None and bool(session.caller)
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
@@ -160,19 +170,22 @@ class AccessRequests:
         if not has_read.caller:
             self._for_any_sender[actor.id, key] = named
             return {caller: caller in named for caller in callers}
-        if not named:  # The method may not accept a sender who has left, so each reader stands in.
+        if not named:
+            # The method may name nobody because the sender has left. Each reader then stands in
+            # for the sender, which can show that the reader is admitted, but not the opposite.
             return {caller: True if caller in audience_of(caller) else None for caller in callers}
 
         def judge(reader: str) -> bool | None:
             if reader in named:
                 return True
-            asked = actor.id, key, reader
-            if asked not in self._hears_anyone:
-                self._hears_anyone[asked] = _hears_some_sender(
+            cache_key = actor.id, key, reader
+            if cache_key not in self._hears_anyone:
+                self._hears_anyone[cache_key] = _hears_some_sender(
                     self.executor, audience, actor, key, reader
                 )
-            # If some sender still reaches the reader, it may be this sender who has moved.
-            return None if self._hears_anyone[asked] else False
+            # The reader is not in this sender's audience now. If another sender still reaches the
+            # reader, it may be the sender who has moved since the event, so the verdict is None.
+            return None if self._hears_anyone[cache_key] else False
 
         return {caller: judge(caller) for caller in callers}
 
@@ -208,7 +221,8 @@ def verdict(
     except ValueError, KeyError:
         return Status.BAD_REQUEST, 0, b"this is not the key of an actor"
     reads.add((actor.id, key))
-    if id and id not in actor.event_audiences:
+    is_about_sending = id and id not in actor.event_audiences
+    if is_about_sending:
         # `check_query_access` returns the refusal, if there is one.
         is_allowed = id not in executor.guarded or not executor.check_query_access(id, key, caller)
     else:
@@ -240,7 +254,7 @@ def _named_by(
         with suppress(Exception):  # The check of each caller reports it.
             names = guard.names(instance)
             if isinstance(names, list | tuple) or not isinstance(names, Container):
-                names = set(names)
+                names = set(names)  # It is searched once for each caller.
             named.update([caller for caller in callers if caller and is_among(caller, names)])
 
     collecting = Guard(collect, guard.takes_actor)
@@ -280,7 +294,9 @@ def _hears_some_sender(
     belongs to no user. It never runs without a caller, since an app may give the events of timers
     and back ends a wider audience.
     """
-    senders, tried, names_count = deque([reader]), {reader}, 0
+    senders = deque([reader])
+    tried = {reader}
+    names_count = 0
     while senders and names_count < NAMES_MAX:
         sender = senders.popleft()
         named = _audience_of(executor, audience, actor, key, sender)
@@ -288,9 +304,10 @@ def _hears_some_sender(
             return True
         if sender != reader:
             names_count += len(named)
-        others = [name for name in sorted(named) or [UNKNOWN_USER] if name not in tried]
-        senders += others
-        tried.update(others)
+        candidates = sorted(named) or [UNKNOWN_USER]
+        untried = [name for name in candidates if name not in tried]
+        senders += untried
+        tried.update(untried)
     return False
 
 
@@ -318,6 +335,7 @@ def _noting_caller(context: Context) -> Generator[ContextReads]:
     """Record whether the code in this block reads `context.caller`. If it does not, its result
     holds for any caller."""
     original = type(context)
+    # For the block, the context becomes an instance of a subclass that notes reads in `has_read`.
     context.__class__, has_read = noting_reads(original)
     has_read.caller = False
     try:
@@ -327,7 +345,8 @@ def _noting_caller(context: Context) -> Generator[ContextReads]:
 
 
 def _audience_guard(executor: Executor, rule: AudienceRule, key: bytes) -> Guard | None:
-    """The function that names an actor's audience, if it has one."""
+    """Return the function that names an actor's audience as a guard, or None if there is no such
+    function. An @audience method is wrapped in a guard here."""
     if not rule.is_function:
         return None
     if rule.guard is not None:
@@ -344,9 +363,9 @@ def _lists(executor: Executor, guard: Guard, actor: ActorType, key: bytes, calle
     """Return whether a function names the caller, when it runs for this actor with that caller in
     its context."""
     context = executor.context
-    before = context._asking, context._actor, context._key
+    saved_attributes = context._asking, context._actor, context._key
     context._asking, context._actor, context._key = caller, actor, key
     try:
         return executor.guard_lists(guard, actor, key, caller, actor.name)
     finally:
-        context._asking, context._actor, context._key = before
+        context._asking, context._actor, context._key = saved_attributes

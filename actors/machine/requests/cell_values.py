@@ -46,9 +46,10 @@ KINDS: dict[type, CellKind] = {
 
 
 def kind_of(info: inspect.Type, labels: Sequence[str] = ()) -> CellKind:
-    """Return the kind of a value of this type, or of the part inside it that the labels lead to."""
+    """Return the kind of cell that holds a value of this type. `labels` are the steps of a path as
+    typed, such as `["address", "city"]`. With labels, it is the kind of the value at their end."""
     if not labels:
-        kinds = {KINDS.get(type(each), CellKind.TEXT) for each in _members(info)}
+        kinds = {KINDS.get(type(member), CellKind.TEXT) for member in _members(info)}
         if kinds == {CellKind.INTEGER, CellKind.NUMBER}:
             return CellKind.NUMBER
         return kinds.pop() if len(kinds) == 1 else CellKind.TEXT
@@ -57,8 +58,10 @@ def kind_of(info: inspect.Type, labels: Sequence[str] = ()) -> CellKind:
         inner = member.value_type
     elif isinstance(member, inspect.CollectionType):
         inner = member.item_type
+    elif member:
+        inner = (field_types(member) or {}).get(labels[0])
     else:
-        inner = (field_types(member) or {}).get(labels[0]) if member else None
+        inner = None
     return CellKind.TEXT if inner is None else kind_of(inner, labels[1:])
 
 
@@ -96,7 +99,7 @@ def _sole_member(info: inspect.Type) -> inspect.Type | None:
 
 
 def _members(info: inspect.Type) -> list[inspect.Type]:
-    return [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
+    return [member for member in alternatives(info) if not isinstance(member, inspect.NoneType)]
 
 
 def _from_sql(plain: object, info: inspect.Type) -> object:
@@ -119,9 +122,10 @@ def _from_object(items: dict[str, Any], member: inspect.Type) -> object:
     are not all strings becomes a list of pairs, and a named tuple becomes a list."""
     if isinstance(member, inspect.DictType):
         values = [_from_sql(item, member.value_type) for item in items.values()]
-        keys = [_from_name(name, member.key_type) for name in items]
-        pairs = [[key, value] for key, value in zip(keys, values, strict=True)]
-        return dict(zip(keys, values, strict=True)) if _are_texts(keys) else pairs
+        keys = [_from_map_key(name, member.key_type) for name in items]
+        if _are_texts(keys):
+            return dict(zip(keys, values, strict=True))
+        return [[key, value] for key, value in zip(keys, values, strict=True)]
     fields = field_types(member) or {}
     items = {
         name: _from_sql(item, fields[name]) if name in fields else item
@@ -136,8 +140,9 @@ def _are_texts(keys: list[object]) -> bool:
     return all(isinstance(key, str) for key in keys)
 
 
-def _from_name(name: str, info: inspect.Type) -> object:
-    """Convert the key of a MAP. Unless it is a scalar of one type, SQL writes it as JSON."""
+def _from_map_key(name: str, info: inspect.Type) -> object:
+    """Convert a key of a dict, which SQL holds as a MAP. SQL writes a key as plain text if all keys
+    are scalars of one type, and as JSON otherwise."""
     member = _sole_member(info)
     is_mixed = isinstance(member, inspect.LiteralType) and len({*map(type, member.values)}) > 1
     if member is None or is_mixed or item_types([member]) or field_types(member) is not None:
@@ -151,7 +156,7 @@ def _from_text(text: str, member: inspect.Type) -> object:
     if isinstance(member, inspect.DateTimeType) and SHORT_OFFSET.fullmatch(text):
         return f"{text}:00"
     if isinstance(member, inspect.IntType) and HUGE_INTEGER.fullmatch(text):
-        return hex(int(Decimal(text)))
+        return hex(int(Decimal(text)))  # Python limits the digits of an int only in decimal text.
     if isinstance(member, inspect.FloatType):
         return NON_FINITE.get(text, text)
     if isinstance(member, inspect.TimeDeltaType) and text and (match := INTERVAL.fullmatch(text)):

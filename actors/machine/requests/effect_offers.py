@@ -1,8 +1,12 @@
 """Chooses the effects that a worker should lease next.
 
+An *effect* is work outside the cluster. A worker asks for an *offer*, which lists the keys of
+effects that are ready, and then *leases* those that it will run.
+
 The ready effects of a class are queued by *group*, which the app declares, or which is the host of
-a webhook. A host's effects are queued again by *receiver*. In this file, `full` has the groups and
-receivers for which the worker has no room.
+a webhook. A host's effects are queued again by *receiver*, that is, by URL and credentials. So
+`effects.ready[id][group][receiver]` holds keys, oldest first. In this file, `full` has the names of
+the groups and receivers for which the worker has no room.
 
 Classes take turns, as do the groups of a class and the receivers of a host, so that many effects of one
 do not delay the others. No more are offered than rates and pauses allow. An offer is only a hint:
@@ -32,8 +36,11 @@ from ...protocol.rules import Rules
 from ...system_messages.system_requests import OFFERED_MAX, Keys, ReadyEffects, ReadyGroup
 
 KEYS_MAX = 1_000
+"""The most keys that an offer takes from its receivers, which number at most OFFERED_MAX."""
 SUSPECTS_MAX = 20
+"""The most suspects in an offer (see `Offers.death_errors`)."""
 NO_LIMIT = KEYS_MAX * OFFERED_MAX
+"""A number of effects that no offer exceeds."""
 
 
 def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None:
@@ -42,8 +49,9 @@ def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None
         return None
     if (receiver := _only_receiver(state, id)) is not None and "" not in full:
         return next(iter(receiver))
-    for _, group in _open_groups(state, id, full):
-        return next(iter(group[next(_open_receivers(group, full))]))
+    for _, group in _groups_with_room(state, id, full):
+        first_receiver = next(_receivers_with_room(group, full))
+        return next(iter(group[first_receiver]))
     return None
 
 
@@ -56,22 +64,22 @@ def _only_receiver(state: State, id: int) -> Receiver | None:
     """Return the only receiver of a class whose ready effects have no group, and so take no turns.
     Returns None for any other class."""
     groups = state.timers.effects.ready[id]
-    group = groups.ahead.get("")
+    group = groups.ahead.get("")  # `ahead` has the groups that no worker has passed over.
     return group[""] if group is not None and group.effects == groups.effects else None
 
 
-def _open_groups(state: State, id: int, full: Collection[str]) -> Iterator[tuple[str, Group]]:
-    """Yield the groups of a class in the order of their turns, except for any that a worker has
-    left out."""
+def _groups_with_room(state: State, id: int, full: Collection[str]) -> Iterator[tuple[str, Group]]:
+    """Yield the groups of a class in the order of their turns, except for any in which the worker
+    has no room for a single receiver."""
     groups = state.timers.effects.ready[id]
 
-    def is_open(name: str) -> bool:
+    def has_room(name: str) -> bool:
         return name not in full and any(receiver not in full for receiver in groups[name])
 
-    return ((name, groups[name]) for name in groups.in_turn(is_open))
+    return ((name, groups[name]) for name in groups.in_turn(has_room))
 
 
-def _open_receivers(group: Group, full: Collection[str]) -> Iterator[str]:
+def _receivers_with_room(group: Group, full: Collection[str]) -> Iterator[str]:
     return group.in_turn(lambda name: name not in full)
 
 
@@ -81,7 +89,9 @@ class _Turn(NamedTuple):
     message_id: int
     group: str
     name: str
+    """The receiver's name. A group that is not a host is its own receiver."""
     keys: Receiver
+    """The keys of all the receiver's ready effects, oldest first."""
     most: int
 
     def offer(self, keys: list[str]) -> ReadyGroup:
@@ -102,7 +112,9 @@ class Offers:
     may be what kills its workers."""
 
     def answer(self, request: ReadyEffects) -> Keys:
-        """The effects of the receivers whose turn it is."""
+        """Offer the effects of the receivers whose turn it is. `request.passed` has the receivers
+        that the worker could not take from its last offer. They first move behind the others, and
+        `has_advanced` tells the worker whether that has changed the order."""
         if self.state.restore is not None and not self._admits_worker(self.state.restore, request):
             return Keys([])
         index = self.state.timers.effects
@@ -125,8 +137,8 @@ class Offers:
         most = min(most, KEYS_MAX // max(1, len(turns)))
         if request.with_suspects and self.state.timers.effects.retried:
             return self._with_suspects(turns, most)
-        groups = [turn.offer([*islice(turn.keys, min(most, turn.most))]) for turn in turns]
-        return Keys([], (*groups,))
+        groups = [turn.offer(list(islice(turn.keys, min(most, turn.most)))) for turn in turns]
+        return Keys([], tuple(groups))
 
     def _turns(self, request: ReadyEffects) -> list[_Turn]:
         """Choose the receivers for one offer, and divide each class's allowance among its
@@ -140,18 +152,21 @@ class Offers:
         if len(ids) == 1 and "" not in full and (receiver := _only_receiver(self.state, ids[0])):
             most = min(allowances[ids[0]], KEYS_MAX, len(receiver))
             return [_Turn(ids[0], "", "", receiver, most)] if most else []
-        classes = [islice(self._turns_of(id, full), allowances[id]) for id in allowances]
-        chosen = [*islice(round_robin(classes), OFFERED_MAX)]
-        sharing = Counter(turn.message_id for turn in chosen)
-        shares = {id: allowances[id] // count for id, count in sharing.items()}
+        turns_by_class = [
+            islice(self._turns_of_class(id, full), allowances[id]) for id in allowances
+        ]
+        chosen = [*islice(round_robin(turns_by_class), OFFERED_MAX)]
+        # The chosen receivers of a class get equal shares of what its rate allows.
+        receiver_counts = Counter(turn.message_id for turn in chosen)
+        shares = {id: allowances[id] // count for id, count in receiver_counts.items()}
         return [turn._replace(most=min(turn.most, shares[turn.message_id])) for turn in chosen]
 
-    def _turns_of(self, id: int, full: Collection[str]) -> Iterator[_Turn]:
+    def _turns_of_class(self, id: int, full: Collection[str]) -> Iterator[_Turn]:
         """Yield the first receiver of each group, then the second, and so on."""
-        groups = islice(_open_groups(self.state, id, full), OFFERED_MAX)
-        return round_robin(self._turns_in(id, name, group, full) for name, group in groups)
+        groups = islice(_groups_with_room(self.state, id, full), OFFERED_MAX)
+        return round_robin(self._turns_of_group(id, name, group, full) for name, group in groups)
 
-    def _turns_in(
+    def _turns_of_group(
         self, id: int, group_name: str, group: Group, full: Collection[str]
     ) -> Iterator[_Turn]:
         """Yield a turn for each receiver of one group that the worker has room for. If a pause
@@ -159,7 +174,7 @@ class Offers:
         since such a group or receiver is held, and not ready."""
         index = self.state.timers.effects
         left = index.limit_of(id, group_name) or NO_LIMIT
-        for name in _open_receivers(group, full):
+        for name in _receivers_with_room(group, full):
             most = min(left, index.limit_of(id, name) or KEYS_MAX, len(group[name]))
             yield _Turn(id, group_name, name, group[name], most)
             left -= most
@@ -173,15 +188,22 @@ class Offers:
         return self.state.timers.throttles.allowance(id, interval_ns, self.state.time_ns)
 
     def _with_suspects(self, turns: list[_Turn], most: int) -> Keys:
-        """Make an offer that lists the suspects apart from the other effects. Workers report every
-        error, so an attempt that ended without one has lost its worker. A single such attempt may
-        be chance."""
-        timers, others = self.state.timers, list[ReadyGroup]()
-        suspects: list[tuple[int, ReadyGroup]] = []
+        """Make an offer that lists the suspects apart from the ordinary effects.
+
+        Workers report every error, so an attempt that ended without a report has lost its worker.
+        One such attempt may be chance, so only an effect that has been retried can be a suspect.
+        The suspects with the fewest attempts are offered first.
+        """
+        timers = self.state.timers
+        ordinary: list[ReadyGroup] = []
+        suspects: list[tuple[int, ReadyGroup]] = []  # Each with its number of attempts.
         for turn in turns:
-            keys, count_max = list[str](), min(most, turn.most)
-            # Each suspect is decoded for every query, so all receivers share one limit.
-            for key in islice(turn.keys, count_max + max(0, KEYS_MAX - len(suspects))):
+            keys: list[str] = []
+            count_max = min(most, turn.most)
+            # Look past the suspects for ordinary effects, but not without end: each suspect is
+            # decoded for every query, so all receivers share one limit.
+            suspects_left = max(0, KEYS_MAX - len(suspects))
+            for key in islice(turn.keys, count_max + suspects_left):
                 if key in timers.effects.retried:
                     effect = timers.effect_with(key)
                     if effect.last_error in self.death_errors:
@@ -190,6 +212,6 @@ class Offers:
                 if len(keys) == count_max:
                     break
                 keys.append(key)
-            others.append(turn.offer(keys))
+            ordinary.append(turn.offer(keys))
         least_tried = sorted(suspects, key=lambda pair: pair[0])[:SUSPECTS_MAX]
-        return Keys([], (*others,), tuple(group for _, group in least_tried))
+        return Keys([], tuple(ordinary), tuple(group for _, group in least_tried))

@@ -1,6 +1,9 @@
 """Effects as operators see them: one row for each effect, or a count for each class.
 
 The counts take a constant time per class, however many effects are pending.
+
+A pending effect is stored in the body of a timer (effects.py). Two kinds of *throttle* may keep a
+ready effect from starting: the *rate* of its class, and a *pause* of its class, group or receiver.
 """
 
 from collections import Counter
@@ -56,17 +59,17 @@ def row_of(app: App, names: Mapping[int, str], timer: Timer) -> EffectRow:
 def pending_row_of(app: App, state: State, names: Mapping[int, str], timer: Timer) -> EffectRow:
     """Return an effect's row as `row_of` does, with the rate or the pause that the effect waits
     for."""
-    held_by, until_ns = _hold_on(app, state, decode_effect(timer.body))
+    held_by, until_ns = _awaited_throttle(app, state, decode_effect(timer.body))
     return evolve(row_of(app, names, timer), held_by=held_by, held_until_ns=until_ns)
 
 
-def _hold_on(app: App, state: State, effect: PendingEffect) -> tuple[str, int]:
+def _awaited_throttle(app: App, state: State, effect: PendingEffect) -> tuple[str, int]:
     """Return what keeps a ready effect from being leased, a pause's scope or "rate", and until
     when. Returns ("", 0) if nothing does."""
     if effect.phase is READY:
         throttles, id = state.timers.throttles, effect.message_id
         for pause in throttles.pauses_of(effect, options_of(app.messages[id]).group):
-            if not pause.left:
+            if not pause.left:  # The pause allows no further attempt for now.
                 return scope_of(pause.name), pause.until_ns
         if throttles.blocks(id, state.time_ns):
             return "rate", throttles.not_before_ns[id]
@@ -94,33 +97,39 @@ def _name(names: Mapping[int, str], id: int) -> str:
 
 
 def _count(app: App, state: State, id: int, name: str) -> EffectCount:
+    """Count the effects of one class. A class that the build no longer has can only have effects
+    that were given up."""
     timers, cls = state.timers, app.messages.get(id)
     given_up = len(timers.given_up.get(id, ()))
     if cls is None or not is_effect(cls):
         return EffectCount(id, name, given_up=given_up)
-    index, throttles, turn_ns = timers.effects, timers.throttles, 0
+    index, throttles = timers.effects, timers.throttles
     pending = index.by_class.get(id, ())
-    periods_ns, oldest_ns = [patience_ns(cls) or NEVER_NS], 0
+    period_ns = patience_ns(cls) or NEVER_NS  # How long after its start an effect is given up.
+    oldest_ns = 0
+    turn_ns = 0  # When the rate allows the next attempt, if the rate explains the backlog.
     if pending:
         oldest = timers.effect_with(next(iter(pending)))
         oldest_ns = oldest.started_ns
         interval_ns = options_of(cls).interval_ns
         if not oldest.last_error and throttles.is_spent(id, interval_ns, state.time_ns):
             turn_ns = throttles.not_before_ns.get(id, 0)
-        if oldest.give_up_ns not in (CANCELLED_NS, NEVER_NS):  # An earlier build may have set it.
-            periods_ns.append(max(1, oldest.give_up_ns - oldest_ns))
+        # An earlier build may have given the oldest effect a shorter retry period.
+        if oldest.give_up_ns not in (CANCELLED_NS, NEVER_NS):
+            period_ns = min(period_ns, max(1, oldest.give_up_ns - oldest_ns))
+    is_class_paused = index.limit_of(id, WHOLE_CLASS) == 0
     return EffectCount(
         id,
         name,
         pending=len(pending),
         next_ready=first_offer(state, id) or "",
         oldest_ns=oldest_ns,
-        period_ns=0 if min(periods_ns) == NEVER_NS else min(periods_ns),
+        period_ns=0 if period_ns == NEVER_NS else period_ns,
         lease_ns=round(options_of(cls).lease_s * SECOND_NS),
         given_up=given_up,
         groups=index.ready[id].count(),
         pauses=len(index.limits.get(id, ())),
-        paused=len(pending) if index.limit_of(id, WHOLE_CLASS) == 0 else index.held[id].effects,
+        paused=len(pending) if is_class_paused else index.held[id].effects,
         per_second=float(options_of(cls).per_second or 0),
         turn_ns=turn_ns,
     )

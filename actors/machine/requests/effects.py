@@ -30,6 +30,13 @@ An effect with a heartbeat timeout gets a lease of only that length, which its w
 attempt ends or has lasted for `lease_s`. A worker that does not offer this gets the whole lease. After an
 outage, workers get some time to report before a lease ends (lease_grace.py).
 
+If the @on_result method fails, the effect's timer is *parked*: it stays, but is not due until an
+operator or a new build retries it. A test of `rules` keeps the behavior of an older cluster version
+in its other branch, so that old logs replay as they first ran.
+
+`Effects` has the requests of workers (`ready` to `fail`), then those of operators (`retry` to
+`counts`), and then `fire`, which handles an effect's timer.
+
 effect_calls.c repeats the common case of `lease` and `finish`, and a test compares the two.
 """
 
@@ -87,6 +94,7 @@ DEATHS = (LEASE_ENDED, LEASES_ENDED, DIED_ALONE)
 
 
 def _lease_ns(options: EffectOptions, *, is_renewed: bool) -> int:
+    """Return the length of a lease. `is_renewed` says that the worker sends heartbeats."""
     timeout_s = options.heartbeat_timeout_s if is_renewed else None
     return round((timeout_s or options.lease_s) * SECOND_NS)
 
@@ -117,14 +125,16 @@ class Effects:
         return requests.Keys([*filter(is_cancelled, request.keys[:KEYS_MAX])])
 
     def lease(self, request: requests.LeaseEffect) -> requests.Lease:
-        """Begin an attempt."""
+        """Begin an attempt, and return the effect for the worker to run. The reply has no effect if
+        it is gone or not ready, or if a rate or a pause holds it back."""
         pending, now_ns = self._find(request.key), self.state.time_ns
         if pending is None:
             return requests.Lease(None)
         timer, effect = pending
         if effect.phase is not READY:
             return requests.Lease(None)
-        # The effect's timer is late, or waits for a quarantined actor.
+        # The retry period has ended, but the timer that gives the effect up has not fired: it is
+        # late, or waits for a quarantined actor. Stop offering the effect until then.
         if effect.give_up_ns <= now_ns:
             self._store(timer, evolve(effect, phase=Phase.BACKOFF), effect.give_up_ns)
             return requests.Lease(None)
@@ -138,8 +148,8 @@ class Effects:
         if request.is_alone:
             effect.last_error = TRIED_ALONE
         self._store(timer, effect, now_ns + _lease_ns(options, is_renewed=request.renews))
-        # Encode the message as the active build writes it, since a worker refuses fields that its
-        # class lacks.
+        # The changes below are only for the worker's copy. Its message is encoded as the active
+        # build writes it, since a worker refuses fields that its class lacks.
         message, _ = self.app.decode_effect(timer.actor_type, effect)
         effect.body = encode_body(message)
         effect.version = self.app.versions.get(effect.message_id, 0)
@@ -163,9 +173,11 @@ class Effects:
         changed = False
         for key in request.keys:
             pending = self._find(key)
-            if pending is None or pending[0].id in self.state.timers.parked:
+            if pending is None:
                 continue
             timer, effect = pending
+            if timer.id in self.state.timers.parked:
+                continue
             end_ns = self.state.time_ns + GRACE_NS
             if effect.phase is not RUNNING or timer.deadline_ns < end_ns:
                 self._store(timer, evolve(effect, phase=RUNNING), end_ns)
@@ -173,8 +185,9 @@ class Effects:
         return Done(changed)
 
     def finish(self, request: requests.FinishEffect) -> Done:
-        """Give the actor the result."""
-        # A given-up effect's work may be done after all.
+        """Give the actor a worker's result, or store it if the actor is quarantined. A result that
+        cannot be decoded is rejected, and the effect stays pending."""
+        # If the effect was given up, its work is done after all, so no operator must retry it.
         self.state.timers.forget_given_up(request.key)
         pending = self._find(request.key)
         if pending is None:
@@ -185,6 +198,8 @@ class Effects:
         effect.outcome = outcome
         try:
             message, result = self.app.decode_effect(timer.actor_type, effect)
+            # Decode the result again, only to refuse it if it has fields that its class lacks. A
+            # *boxed* result is a plain value that leftfold has wrapped in a message of its own.
             if result is not None and not is_boxed(self.app.messages[outcome.message_id]):
                 self.app.decode_whole(outcome.message_id, outcome.body, outcome.version)
         except MemoryError:
@@ -220,20 +235,19 @@ class Effects:
         if request.permanent:
             effect = evolve(effect, give_up_ns=min(effect.give_up_ns, now_ns), last_error=error)
         if request.others is not None:
-            name = scopes_of(effect, self._options(effect).group)[request.others]
+            scope_name = scopes_of(effect, self._options(effect).group)[request.others]
             throttles = self.state.timers.throttles
             throttles.pause(
-                effect.message_id, name, request.others_pause_ns, now_ns, self.executor.rules
+                effect.message_id, scope_name, request.others_pause_ns, now_ns, self.executor.rules
             )
         if is_current:
             self._back_off(timer, effect, error, request.pause_ns)
         elif request.permanent:
-            self._store(
-                timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
-            )
+            deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
+            self._store(timer, effect, deadline_ns)
         else:
-            is_late = effect.attempts == request.attempt and effect.last_error in DEATHS
-            if is_late and self.executor.context._rules.late_errors_kept:  # pyright: ignore[reportPrivateUsage]
+            has_missed_lease = effect.attempts == request.attempt and effect.last_error in DEATHS
+            if has_missed_lease and self.executor.context._rules.late_errors_kept:  # pyright: ignore[reportPrivateUsage]
                 self._keep_error(timer, evolve(effect, last_error=error))
             return Done(False)
         return Done(True)
@@ -281,7 +295,11 @@ class Effects:
         """End the backoffs of these effects. A running attempt keeps its lease."""
         count = 0
         for key in request.keys:
-            if (pending := self._find(key)) and pending[1].phase is Phase.BACKOFF:
+            pending = self._find(key)
+            if pending is None:
+                continue
+            _, effect = pending
+            if effect.phase is Phase.BACKOFF:
                 with suppress(Rejected):
                     count += self.retry(requests.RetryEffect(key)).changed
         return requests.Affected(count)
@@ -319,14 +337,16 @@ class Effects:
         """
         effect = decode_effect(timer.body)
         if (timer.actor_type, timer.key) in self.state.quarantined:
-            # An earlier timer of this entry has quarantined the actor. This timer is woken with it.
+            # An earlier timer of this entry has quarantined the actor. This timer becomes due again
+            # when the quarantine ends.
             return
         if later_ns := self._put_off(timer, effect, results_wait=results_wait):
             self._store(timer, effect, later_ns)
         elif effect.phase is Phase.RUNNING:
             self._back_off(timer, effect, self._error_of_silence(effect))
         elif effect.phase is Phase.FINISHED:
-            self._deliver_outcome(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
+            message, result = self.app.decode_effect(timer.actor_type, effect)
+            self._deliver_outcome(timer, effect, message, result)
         elif self._is_end_of_retries(timer, effect):
             message, _ = self.app.decode_effect(timer.actor_type, effect)
             cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
@@ -341,24 +361,29 @@ class Effects:
     def _refusing_truth_tests(
         self, message: object, result: GaveUp
     ) -> AbstractContextManager[None]:
-        """Return a block in which a `GaveUp` refuses to be tested for truth, if the effect has a
-        result of its own.
+        """Return a block in which testing a `GaveUp` for truth raises, if the effect has a result
+        of its own. A method that says `if result:` would take the failure for a success.
 
-        For an effect without a result, the only true outcome is a failure, so such a test is right.
+        An effect without a result delivers None on success. There, `if result:` is a correct test
+        for a failure, so it stays allowed.
         """
         has_result = reply_types(type(message)) != (NoneType,)
         is_refused = has_result and self.executor.rules.lost_work_noticed
         return without_truth(result) if is_refused else nullcontext()
 
     def _is_end_of_retries(self, timer: Timer, effect: PendingEffect) -> bool:
-        """Return whether this timer ends the effect's retries. Where timers fire in order, a
-        backoff that ends late gives nothing up, since other timers may be due before the retries
-        end."""
+        """Return whether this timer ends the effect's retries.
+
+        Under the rules by which timers fire in order, the timer's deadline counts, and not the time
+        at which it fires. A backoff that ends late thus gives nothing up, since other timers may be
+        due before the end of the retries, and must fire first.
+        """
         is_ordered = self.executor.rules.timers_ordered
         return effect.give_up_ns <= (timer.deadline_ns if is_ordered else self.state.time_ns)
 
     def _put_off(self, timer: Timer, effect: PendingEffect, *, results_wait: bool) -> int | None:
-        """Return the new deadline of a timer that is due, if a worker must get more time."""
+        """Return the new deadline of a timer that is due, if a worker must get more time, or
+        else None."""
         if not (grace_ns := self._grace_ns(effect)):
             return None
         if results_wait:
@@ -371,6 +396,7 @@ class Effects:
         rules = self.executor.rules
         if effect.phase is FINISHED:
             return 0
+        # This is 0 for an effect without heartbeats.
         timeout_ns = round((self._options(effect).heartbeat_timeout_s or 0) * SECOND_NS)
         if effect.phase is RUNNING and timeout_ns and rules.leases_renewed:
             return timeout_ns
@@ -397,7 +423,7 @@ class Effects:
         timers.effects.newly_given_up[effect.message_id] += 1
         method = self.app.results[timer.actor_type, effect.message_id].method
         if method.function is ignore_result and self.executor.rules.given_up_effects_kept:
-            # The deadline tells a sweep how old it is.
+            # The sweeps that forget old data (sweeps.py) take the deadline as the effect's date.
             kept = evolve(timer, deadline_ns=self.state.time_ns)
             item = Dropped(kept, "", is_given_up=True)
             timers.drop(item, self.executor.rules)
@@ -406,8 +432,8 @@ class Effects:
         return options_of(self.app.messages[effect.message_id])
 
     def _find(self, key: str) -> tuple[Timer, PendingEffect] | None:
-        """The effect with this key, unless it has its result. It is a copy, which the caller may
-        change."""
+        """Return the effect with this key and the timer that stores it, or None if the effect is
+        gone or has its result. The effect is a decoded copy, so changes need `_store`."""
         timers = self.state.timers
         id = timers.effects.by_key.get(key)
         if id is None:
@@ -470,7 +496,8 @@ class Effects:
             return
         failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
         if failure is not None:
-            # The effect was abandoned, so no worker may take it.
+            # An effect without a result was given up or cancelled, so no worker may take it.
+            # BACKOFF keeps it from being offered while it is parked.
             if effect.phase is not Phase.FINISHED:
                 effect = evolve(effect, phase=Phase.BACKOFF)
             self.executor.committer.park_effect(timer, effect, failure)

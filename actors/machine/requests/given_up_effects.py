@@ -63,6 +63,7 @@ class GivenUpEffects:
         return requests.Affected(sum(map(self.state.timers.forget_given_up, request.keys)))
 
     def _obstacle(self, item: Dropped) -> str:
+        """Return the reason why a given-up effect cannot be retried, or "" if it can."""
         try:
             self._message_to_retry(item)
         except Rejected as rejected:
@@ -89,6 +90,7 @@ class GivenUpEffects:
         return message
 
     def _revive(self, item: Dropped) -> None:
+        """Make a given-up effect ready again, with a new retry period. Raises Rejected."""
         message = self._message_to_retry(item)
         timer, timers, now_ns = item.timer, self.state.timers, self.state.time_ns
         effect = decode_effect(timer.body)

@@ -98,24 +98,25 @@ class Imports:
     def forget(self, request: ForgetSource) -> Done:
         """Forget a source, so that the next import of this name begins with the first message."""
         was_there = self.state.streams.sources.pop(request.name, None) is not None
-        self.state.streams.forgotten += was_there
+        if was_there:
+            self.state.streams.forgotten += 1
         self.state.streams.set_tracking(request.name, None)
         return Done(was_there)
 
     def name_cluster(self, request: NameCluster) -> Done:
         """Name this cluster, and refuse a second name, under which its posts would be mistaken for
         another sender's."""
-        before = self.state.streams.cluster_name
+        current_name = self.state.streams.cluster_name
         if not CLUSTER_NAME.fullmatch(request.name):
             raise Rejected(CLUSTER_NAME_RULE)
-        if before not in ("", request.name) and not request.rename:
+        if current_name not in ("", request.name) and not request.rename:
             raise Rejected(
                 wordings.WRONG_CLUSTER_NAME.text(
-                    self.executor.rules, name=before, given=request.name, remedy=RENAME
+                    self.executor.rules, name=current_name, given=request.name, remedy=RENAME
                 )
             )
         self.state.streams.cluster_name = request.name
-        return Done(before != request.name)
+        return Done(current_name != request.name)
 
     def take(self, request: ImportMessage) -> Done:
         """Consume one message. The reply is false if the message is not the next one, or if too
@@ -130,21 +131,24 @@ class Imports:
             source = Source()
         if not source.taken and request.post and (reason := self._misdirected(request.post)):
             raise Rejected(reason + RENAME)  # The whole stream is at fault, not one message.
-        if request.previous != source.position or request.position == source.position:
+        is_next = request.previous == source.position and request.position != source.position
+        if not is_next:
             return Done(False)
         streams = self.state.streams
         if request.tracked:
             tracking = streams.tracking_of(request.source)
             if tracking is None:
+                # The tracking begins now, so earlier dead letters count as stored and as retried.
                 tracking = Tracking(self.state.time_ns, source.set_aside, source.set_aside)
                 streams.set_tracking(request.source, tracking)
             if source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
                 return Done(False)
+            # `ordinal` counts all the stream's messages so far, so any not taken were lost.
             tracking.skipped = max(0, request.ordinal - source.taken - 1)
         sources[request.source] = source
         source.position, source.checksum = request.position, request.checksum
         source.taken += 1
-        if source.origin:
+        if source.origin:  # It records what the source held, to recognize it later (origins.py).
             source.origin.digest = next_digest(source.origin.digest, request.checksum)
         failure = self._execute(request, source)
         if failure is not None:
@@ -162,8 +166,10 @@ class Imports:
     def retry(self, request: RetryDeadLetter) -> Done:
         """Run the next dead letter. If it fails again, it becomes a new one."""
         source, tracking = self._tracked(request.source, request.series)
-        is_next = tracking.retried + 1 == request.number <= tracking.stored
-        if not is_next or source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
+        is_next = request.number == tracking.retried + 1
+        is_stored = request.number <= tracking.stored
+        has_room = source.set_aside - tracking.stored < DEAD_LETTERS_MAX
+        if not (is_next and is_stored and has_room):
             return Done(False)
         tracking.retried = request.number
         failure = self._execute(request, source)
@@ -183,14 +189,21 @@ class Imports:
         source.add_dead_letter(position, reason)
 
     def _tracked(self, name: str, series: int) -> tuple[Source, Tracking]:
+        """Return a tracked source and its tracking, or raise Rejected. `series` is the log time at
+        which the tracking began, which tells it from that of a forgotten source with this name."""
         tracking = self.state.streams.tracking_of(name)
         if tracking is None or tracking.series != series:
             raise Rejected("the source of these dead letters was forgotten")
         return self.state.streams.sources[name], tracking
 
     def _cause_of(self, request: ImportMessage | RetryDeadLetter) -> object:
-        """Return what identifies a message in the keys of its effects. A restored cluster may have
-        other dead letters than the lost one had, so a retry has the cause of the first attempt."""
+        """Return a message's *cause*: the value from which the idempotency keys of the effects that
+        it starts are derived.
+
+        A cluster that was restored from a backup imports some messages again, and must derive the
+        same keys. It may number its dead letters differently, though, so a retry has the cause of
+        the message's first attempt, and not one with the dead letter's number.
+        """
         if isinstance(request, RetryDeadLetter) and not request.position:
             # This is the cause as it was before cluster version 9.
             return request.source, request.series, request.number
@@ -208,6 +221,8 @@ class Imports:
         post = request.post
         if post is None:
             if request.command is None:
+                # `unreadable` says why the importer could not read the message. Without such a
+                # reason, the importer only wants the message to count as consumed.
                 is_skipped = not request.unreadable and self.executor.rules.sources_recognized
                 return None if is_skipped else request.unreadable
             return self._run(request.command, self._cause_of(request))
@@ -226,18 +241,20 @@ class Imports:
         if reason := self._misdirected(post):
             return reason
         # A sender's posts have rising stamps, so one whose stamp is not above the last is a repeat.
-        last = streams.senders.get(request.sender)
-        if last is None and len(streams.senders) >= SENDERS_MAX:
+        last_stamp = streams.senders.get(request.sender)
+        if last_stamp is None and len(streams.senders) >= SENDERS_MAX:
             return f"{SENDERS_MAX} other clusters have posted to this one"
-        if last is None or post.stamp > last:
+        if last_stamp is None or post.stamp > last_stamp:
             streams.senders[request.sender] = post.stamp
         elif type(request) is ImportMessage:
             source.repeated += 1
             return None
-        elif post.failure is None:  # A returned post is counted before it can become a dead letter.
+        elif post.failure is None:
+            # This is the retry of a dead letter, and a later post has been taken since. Only a
+            # returned post goes on, since its stamp was recorded before it became a dead letter.
             return wordings.POST_OVERTAKEN.text(self.executor.rules)
         cause = request.sender, post.stamp
-        post = evolve(post, to=request.sender)
+        post = evolve(post, to=request.sender)  # From here on, `to` names the other cluster.
         if post.failure is not None:
             return self._return_once(post, cause, source, is_retry=type(request) is RetryDeadLetter)
         failure = self._run(post.command, cause)
@@ -245,6 +262,7 @@ class Imports:
             self.executor.note_failure(Status.BAD_REQUEST, failure)
             source.returned += 1
             # A stamp is the time, index, ordinal and number with which the post was emitted.
+            # `posted` is its index and ordinal: the position of the command that has posted it.
             posted = post.stamp[1:3] if has_lifetimes else UNSET
             original = post.stamp if has_originals else UNSET
             returned = evolve(post, failure=shortened(failure), posted=posted, original=original)
@@ -258,9 +276,12 @@ class Imports:
 
     def _run(self, command: EncodedCommand, cause: object) -> str | None:
         """Run a command; returns why it failed, if it did."""
+        # A command that comes by name has the message id 0, and its body begins with the name and a
+        # zero byte. It still has that id after `by_id` if this cluster does not know the name.
         command = by_id(command, self.state.ids)
         if not command.message_id and self.state.ids:
-            return f"no actor takes {shown(command.body.partition(bytes(1))[0].decode(errors='replace'))}"
+            unknown_name, _, _ = command.body.partition(bytes(1))
+            return f"no actor takes {shown(unknown_name.decode(errors='replace'))}"
         route = self.app.commands.get(command.message_id)
         if route is not None and route.actor.key.__name__ != command.key_type:
             return f"the keys of {route.actor.name} are {route.actor.key.__name__}"
@@ -272,8 +293,12 @@ class Imports:
     def _return_once(
         self, post: Post, cause: object, source: Source, *, is_retry: bool
     ) -> str | None:
-        """Return a post to its sender as `_return_post` does, unless this return is only the
-        consequence of a restore."""
+        """Return a post to its sender as `_return_post` does, unless it was returned before.
+
+        A cluster that is restored from a backup may import a post again, and so return it again
+        with a new stamp. `post.original` is the stamp with which the post was first sent, which
+        identifies such a repeat. Older cluster versions leave it unset.
+        """
         if post.original is UNSET:
             return self._return_post(post, cause)
         returns = self.state.streams.returned_posts()
@@ -320,15 +345,18 @@ class Imports:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return f"the returned post cannot be read: {describe_with_limit(error)}"
-        failure, is_orphan = None, is_orphaned(state, *sender, effect)
+        failure = None
+        is_orphan = is_orphaned(state, *sender, effect)
         if is_orphan:
             self.executor.note_orphan(*sender, message, returned)
         elif sender not in state.quarantined:
             failure = self.executor.run_result(*sender, message, returned, effect.key)
             if failure is None:
+                # Versions without rollback report no failure, but quarantine the actor instead.
                 quarantine = state.quarantined.get(sender)
                 return None if quarantine is None else str(quarantine)
-        # A dropped post takes no room.
+        # The post has to be kept. If its method has rejected it, it is *dropped* into a dead-letter
+        # queue, and so needs no room among the timers.
         is_dropped = failure is not None and failure.code is Code.DROPPED
         if len(state.timers.by_id) >= self.executor.committer.timers_max and not is_dropped:
             if is_orphan:
@@ -340,7 +368,7 @@ class Imports:
         timer = Timer(id, state.time_ns, *sender, EFFECT, encode_body(effect))
         if is_orphan:
             state.timers.park(timer, ORPHANED)
-        elif failure is None:
+        elif failure is None:  # The timer fires when the sender's quarantine ends.
             state.timers.set(timer)
-        self.executor.committer.park(timer, failure)
+        self.executor.committer.park(timer, failure)  # This does nothing without a failure.
         return None

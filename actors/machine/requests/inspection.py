@@ -67,33 +67,42 @@ def inspect(app: App, state: State, request: str, key: bytes, bytes_max: int) ->
     """The result of `describe`, as JSON. An actor type is named by its class or by its id. The
     request has that name, which PATH_SEPARATOR and a path may follow."""
     name, _, path = request.partition(PATH_SEPARATOR)
-    matches = [a for a in app.actor_types.values() if name in (a.name, str(a.id))]
+    matches = [
+        candidate
+        for candidate in app.actor_types.values()
+        if name in (candidate.name, str(candidate.id))
+    ]
     if len(matches) != 1:
-        names = ", ".join(f"{a.name} ({a.id})" for a in app.actor_types.values())
-        which = f"more than one actor type {name!r}" if matches else f"no actor type {name!r}"
-        return _no_such_actor(f"there is {which}; the App has {names}")
+        names = ", ".join(
+            f"{candidate.name} ({candidate.id})" for candidate in app.actor_types.values()
+        )
+        problem = f"more than one actor type {name!r}" if matches else f"no actor type {name!r}"
+        return _no_such_actor(f"there is {problem}; the App has {names}")
     actor = matches[0]
     try:
         if actor.has_text_keys:
             key = encode_key(actor.key, key_from_text(actor, key.decode()))
-        shown = decode_key(actor.key, key)
+        decoded_key = decode_key(actor.key, key)
     except ValueError as error:
         return _no_such_actor(f"no {actor.name} can have this key: {error}")
     instance = state.actors[actor.id].get(key)
     if instance is None:
-        return _no_such_actor(f"no command has reached {actor.name} {shown!r}")
+        return _no_such_actor(f"no command has reached {actor.name} {decoded_key!r}")
     if path:
         return _inspect_path(actor, key, state, path, bytes_max)
+    # Refuse an actor that has a large container, or too many objects, before converting it. Walking
+    # a million items would stall every client.
     for location, held in ActorCodec(actor).large(instance):
-        # Detected without walking a million items, which would stall every client.
-        return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {location.path}")
+        return _too_large(
+            f"{actor.name} {decoded_key!r} holds {len(held)} items in {location.path}"
+        )
     if actor.graph_codec.is_needed(instance) and actor.graph_codec.has_more_values(
         instance, bytes_max // 2
     ):
-        return _too_large(f"{actor.name} {shown!r} holds more than {bytes_max // 2} values")
+        return _too_large(f"{actor.name} {decoded_key!r} holds more than {bytes_max // 2} values")
     body = msgspec.json.encode(describe(actor, key, state))
     if len(body) > bytes_max:
-        return _too_large(f"{actor.name} {shown!r} has {len(body)} bytes as JSON")
+        return _too_large(f"{actor.name} {decoded_key!r} has {len(body)} bytes as JSON")
     return Status.OK, 0, body
 
 

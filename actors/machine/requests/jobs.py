@@ -71,6 +71,7 @@ class JobRequests:
         called runs, and `request.page` is the number of the page's first run."""
         job = self._ended(request.id)
         runs: list[tuple[bytes, requests.WhyMissed]] = []
+        # The *unexamined* actors were quarantined, so the job could not test them for its filters.
         runs.extend((run, "quarantined") for run in job.unexamined_keys)
         runs.extend((run, "rolled back") for run in job.missed)
         runs.extend((run, "not visited") for run in job.unvisited)
@@ -128,8 +129,9 @@ class JobRequests:
         """Repeat the steps of an ended job that were rolled back."""
         job = self._ended(request.id)
         # The final method ran while the job was incomplete, and was not repeated on completion.
-        was_then_left_out = job.then_ran_early and job.progress().is_complete
-        if not job.missed and not job.then_failure and not was_then_left_out:
+        owes_final_method = job.then_ran_early and job.progress().is_complete
+        has_steps_to_retry = job.missed or job.then_failure or owes_final_method
+        if not has_steps_to_retry:
             if job.unvisited:
                 raise Rejected("this job was cancelled and has nothing to retry: use --resume")
             if job.unexamined:
@@ -147,7 +149,9 @@ class JobRequests:
         cannot run again, raise and change nothing."""
         self._check_room()
         commands = [self._readable(call) for call in job.commands]
-        job.then = job.then and self._readable(job.then)
+        if job.then is not None:
+            job.then = self._readable(job.then)
+        # A job over a base class has a command for each subclass.
         job.command, *job.others = commands
 
     def discard(self, request: requests.DiscardJob) -> Done:
@@ -187,6 +191,9 @@ class JobRequests:
         return "a removed actor"
 
     def _row(self, job: StoredJob, explained: dict[str, str]) -> requests.JobRow:
+        """Describe a job for an operator. `explained` maps the replicated text of a failure to a
+        fuller one."""
+
         def miss_row(miss: Miss) -> requests.MissRow:
             name = shortened(self._name(job.commands[miss.command].actor_type, miss.key))
             return requests.MissRow(name, explained.get(miss.reason, miss.reason))

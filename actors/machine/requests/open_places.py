@@ -3,7 +3,12 @@
 An *undeclared* value has no annotation that says what it is, so the value itself has to show which
 steps are possible. places.py does the same by the declared types.
 
-Keys and values travel as the JSON that `leftfold state` shows (codec/shown_values.py).
+Keys and values travel as the JSON that `leftfold state` shows (codec/shown_values.py). In this
+file, `shown` is such JSON after parsing, and `read_shown` turns it into the value itself.
+
+One part of a path has three forms. The operator types a text. `step_for` turns that into a *step*,
+which can be sent: an attribute's name, or a tuple with one encoded key or index. `label_for` turns
+the step into the attribute, key or index that is used on the value.
 """
 
 from collections import deque
@@ -41,16 +46,18 @@ def attributes(value: object) -> dict[str, Any]:
     """Return the attributes of a stored object, or an empty dict for any other value."""
     if not _native.has_owner(value):
         return {}
-    owners = kinds.slot_owners(type(value))
+    slot_classes = kinds.slot_owners(type(value))
     found: dict[str, Any] = {}
-    for name, owner in owners.items():
-        with suppress(AttributeError):
-            found[name] = vars(owner)[name].__get__(value)
+    for name, declaring_class in slot_classes.items():
+        # Read the slot through its descriptor, so that none of the app's code runs.
+        with suppress(AttributeError):  # The slot may be empty.
+            found[name] = vars(declaring_class)[name].__get__(value)
     return found | _native.attributes_of(value)
 
 
 def set_attribute(holder: object, name: str, value: object) -> None:
     """Set an attribute directly, without running a property or a `__setattr__`."""
+    # `str.__str__` turns an `Attribute` into a plain str.
     if name in kinds.slot_owners(type(holder)):
         object.__setattr__(holder, str.__str__(name), value)
     else:
@@ -71,12 +78,12 @@ def typed_value(text: str) -> Any:
         if text.startswith(("[", "{", '"')):
             raise
         return text
-    read_shown(shown)
+    read_shown(shown)  # This only raises if the JSON stands for no value that can be set.
     return shown
 
 
 def step_for(label: str, value: Any) -> Step:
-    """Return the step that a label stands for in this value. Raises ValueError."""
+    """Return the step that a typed part of a path stands for in this value. Raises ValueError."""
     if label in attributes(value) or not isinstance(value, list | deque | dict):
         return label
     shown = typed_value(label)
@@ -84,8 +91,11 @@ def step_for(label: str, value: Any) -> Step:
         # The dict has no such key, but may have one of another type that is shown as the same text.
         text = shown if type(shown) is str else label
         keys: Any = dict.keys(value)  # pyright: ignore
-        alike = (key for key in keys if (key if type(key) is str else text_of_leaf(key)) == text)
-        shown = next((unfolded(key, OPEN) for key in alike), shown)
+        for key in keys:
+            key_text = key if type(key) is str else text_of_leaf(key)
+            if key_text == text:
+                shown = unfolded(key, OPEN)
+                break
     return (encode([shown]),)
 
 

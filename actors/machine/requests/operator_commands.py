@@ -5,6 +5,10 @@ A *correction* is what `leftfold set` sends: new values for some of an actor's f
 Each of these requests is one transaction with the checks of any command, and its answer is the
 reply. terminal_queries.py prepares them. named_callers.c repeats the common case of AskAs and
 QueryAs.
+
+A request's *attribution* says who has sent it and why, for the audit log. A correction may come
+from a row of a file. The file is then tracked as a *source*, like an imported stream (imports.py),
+so that each row is tried once, and a row that fails is recorded as a *dead letter*.
 """
 # pyright: reportPrivateUsage=false
 
@@ -40,8 +44,9 @@ CORRECTED: Answer = OK, SYSTEM, encode_body(Done(True))
 SCALARS = PLAIN | {Decimal}
 
 Write = tuple[list[Any], Any, Any]
-"""One write of a correction: the labels on the way to a location, its own label, and its new
-value."""
+"""One write of a correction: the labels on the way to a location, its own label, and its new value.
+A *label* is a field's name, a key or an index, so `holds["h1"].cents = 5` is
+`(["holds", "h1"], "cents", 5)`."""
 
 
 def check_action(attribution: requests.Attribution, action: str) -> None:
@@ -64,14 +69,16 @@ class OperatorCommands:
         caller."""
         command = by_id(request.command, self.state.ids)
         target = self.executor.commands.get(command.message_id)
-        return _refusal(target and target.route, command) or self.executor.run_imported(
-            command, self._cause(request.caller), is_trusted=False
-        )
+        if refusal := _refusal(None if target is None else target.route, command):
+            return refusal
+        return self.executor.run_imported(command, self._cause(request.caller), is_trusted=False)
 
     def query_as(self, request: requests.QueryAs) -> Answer:
         """Run a query as this caller, if a client may send it and its guard admits the caller."""
         query = by_id(request.command, self.state.ids)
-        return _refusal(self.app.queries.get(query.message_id), query) or self.executor.run_query(
+        if refusal := _refusal(self.app.queries.get(query.message_id), query):
+            return refusal
+        return self.executor.run_query(
             query.message_id, query.version, query.key, query.body, request.caller
         )
 
@@ -100,10 +107,11 @@ class OperatorCommands:
             return self._correct(request)
         source = self._consume(request.progress)
         try:
-            status, _, text = answer = self._correct(request)
+            answer = self._correct(request)
         except Rejected as rejected:
             source.add_dead_letter(source.position, rejected.reason)
             raise
+        status, _, text = answer
         if status != OK:
             source.add_dead_letter(source.position, reason_in(text))
         return answer
@@ -139,21 +147,25 @@ class OperatorCommands:
         writes: list[Write] = []
         for change in request.changes:
             write = _scalar_write(instance, change)
-            writes.append(
-                write or executor._with_stack(_checked, actor.graph_codec, instance, change)
-            )
+            if write is None:
+                # Decoding runs the app's validators, so it gets a handler's allowance of stack.
+                write = executor._with_stack(_checked, actor.graph_codec, instance, change)
+            writes.append(write)
 
         def write_all(holder: Any) -> None:
             for outer_labels, label, value in writes:
                 inner = holder
-                for step in outer_labels:  # The hooks of the objects on the way run again.
-                    inner = places.read(inner, step)
+                # Follow the path again inside the transaction, so that the hooks of the objects on
+                # the way run too.
+                for outer_label in outer_labels:
+                    inner = places.read(inner, outer_label)
                 places.write(inner, label, value)
 
         answer = executor.correct(actor, request.key, write_all)
         return CORRECTED if answer[0] == OK else answer
 
     def _cause(self, caller: str) -> OnBehalf:
+        """Return the cause of a command that runs for this caller at the current position."""
         context = self.executor.context
         return OnBehalf.of_call(caller, context.position, context.time_ns)
 
@@ -202,19 +214,19 @@ def _checked(graph_codec: GraphCodec, instance: object, change: requests.Change)
     write has the value MISSING.
     """
     try:
-        path = places.follow(instance, change.path)
-        *outer_labels, label = [place.label for place in path]
-        if Excerpt(graph_codec, change.path, path).digest() != change.expected:
+        locations = places.follow(instance, change.path)
+        *outer_labels, label = [place.label for place in locations]
+        if Excerpt(graph_codec, change.path, locations).digest() != change.expected:
             raise places.NoSuchPlace
         if change.value is None:
             return outer_labels, label, MISSING
-        value = path[-1].decode(change.value)
+        value = locations[-1].decode(change.value)
     except MemoryError:
         raise
     except places.NoSuchPlace:
         raise Rejected("the value has changed in the meantime, so nothing was set") from None
     except Exception:  # noqa: BLE001 (a validator may raise anything)
         raise Rejected(wordings.WRONG_CORRECTION.text(RUNNING_ENTRY.rules)) from None
-    if RUNNING_ENTRY.rules.values_unchanged and (field := places.field_refusing(value, path)):
+    if RUNNING_ENTRY.rules.values_unchanged and (field := places.field_refusing(value, locations)):
         raise Rejected(f"{field} takes no NaN, infinity or extreme Decimal: {REMEDY}")
     return outer_labels, label, value

@@ -37,14 +37,18 @@ class Origins:
     executor: Executor
 
     def find(self, request: FindSources) -> FoundSources:
-        """The sources that may be the one which a tool is about to read."""
+        """Return the sources that may be the one which a tool is about to read.
+
+        A source is a candidate if it has no origin to compare, has the same first message, was the
+        last to be read at this location, or is named after the stream, with or without a number.
+        """
         streams = self.state.streams
-        here = [
+        read_at_location = [
             (source.origin.claimed_index, name)
             for name, source in streams.sources.items()
             if source.origin and request.location in source.origin.locations
         ]
-        _, latest = max(here, default=(0, ""))
+        _, latest = max(read_at_location, default=(0, ""))
         candidates = {
             name: evolve(source, dead_letters=[])
             for name, source in streams.sources.items()
@@ -56,7 +60,8 @@ class Origins:
         return FoundSources(candidates, latest, streams.sources_begun)
 
     def begin(self, request: BeginSource) -> Begun:
-        """Add a source, under the first name that is free."""
+        """Add a source, under the first name that is free. The reply has no name if another source
+        was begun since the tool has looked, and the tool must then look again."""
         streams = self.state.streams
         check_name(request.name)
         if request.sources_begun != streams.sources_begun:
@@ -66,7 +71,7 @@ class Origins:
         if len(streams.sources) >= SOURCES_MAX:
             self._trim_dead_letters()
         names = (_numbered(request.name, number) for number in count(1))
-        name = next(each for each in names if each not in streams.sources)
+        name = next(candidate for candidate in names if candidate not in streams.sources)
         streams.sources[name] = Source(origin=self._claimed(request.origin))
         return Begun(name)
 
@@ -78,14 +83,18 @@ class Origins:
             return Done(False)
         origin = self._claimed(request.origin)
         if source.origin and source.taken:
+            # Keep what is known of the consumed messages, and put the new location first.
             locations = [*dict.fromkeys([*origin.locations, *source.origin.locations])]
             origin = evolve(
                 source.origin,
                 locations=locations[:LOCATIONS_MAX],
                 claimed_index=origin.claimed_index,
             )
-        elif source.position != request.position:  # The digest is that of another position.
+        elif source.position != request.position:
+            # The request's origin has a digest of the messages up to another position.
             return Done(False)
+        # The count and the digest at the first resumption identify a copy of the source from
+        # before it grew.
         if not origin.early_taken:
             origin.early_taken, origin.early_digest = source.taken, origin.digest
         source.origin = origin
@@ -96,13 +105,15 @@ class Origins:
         shows later which source was last read at a location."""
         if len(origin.locations) != 1:
             raise Rejected("a source is read from one location")
+        # All texts have the length limit of a name, but the stamp may be empty.
         for text in (*origin.locations, origin.first_position, origin.stamp or "none"):
             check_name(text)
         return evolve(origin, claimed_index=self.state.index)
 
     def _trim_dead_letters(self) -> None:
-        """Drop the dead letters that a file has too, except each source's newest. Thousands of
-        sources could not each keep their reasons."""
+        """Drop the dead letters (the records of failed messages) that the state need not keep,
+        since those of thousands of sources would take too much room. Each source keeps its newest,
+        and any that its importer has yet to store in a file."""
         streams = self.state.streams
         for name, source in streams.sources.items():
             tracking = streams.tracking_of(name)
@@ -111,5 +122,6 @@ class Origins:
 
 
 def _numbered(name: str, number: int) -> str:
+    """Return `name` for 1, `name (2)` for 2, and so on, with the name cut to fit the limit."""
     suffix = f" ({number})" if number > 1 else ""
     return name.encode()[: STREAM_NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix

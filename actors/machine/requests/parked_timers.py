@@ -1,10 +1,12 @@
 """An operator's requests about parked timers, effect results and returned posts.
 
-Each of them is a timer whose method has failed and was rolled back (transaction_executor.py). A retry makes
-it due again, and it is parked again if it still fails.
+All three are stored as timers. One whose method has failed and was rolled back is *parked*: it
+stays among the timers, but is not due (transaction_executor.py). A retry makes it due again, and it
+is parked again if it still fails.
 
-One whose method has raised `Rejected` is *dropped* instead. That may be what the
-author meant, so no new build retries it.
+One whose method has raised `Rejected` is *dropped* instead, into a dead-letter queue. The rejection
+may be what the author meant, so only an operator retries it, and a new build does not. There is one
+queue for dropped timers, and one for dropped results and posts.
 """
 
 from collections.abc import Collection, Iterable
@@ -31,6 +33,7 @@ ABOUT_TIMERS = (
     requests.RetryDroppedTimers,
     requests.DiscardDroppedTimers,
 )
+"""The requests about the queue of dropped timers, rather than that of dropped results."""
 
 
 @define(eq=False)
@@ -130,7 +133,8 @@ class ParkedTimers:
         except Exception:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(wordings.NO_METHOD_FOR_TIMER.text(self.executor.rules)) from None
         id = timer.id
-        # This is a run of a schedule, and the schedule goes on under this id.
+        # If the id is in use, the dropped timer was one run of a schedule, which goes on under that
+        # id. The retry then needs a new id.
         if id in timers.by_id:
             id = timers.reserve(self.executor.context.position, self.executor.rules)
         return timer.rewritten(id, body, self.executor.rules)
@@ -138,6 +142,8 @@ class ParkedTimers:
     def _rows(
         self, items: Iterable[tuple[Timer, str]], failures: Failures
     ) -> list[requests.ParkedRow]:
+        """Describe timers, each of which comes with the replicated text of its failure. If this
+        replica still remembers the failure, the row has the exception's message instead."""
         recent = failures.recent.values()
         explained = {failure.replicated: str(failure) for failure in recent if failure.is_parked}
         return [self._row(timer, explained.get(failure, failure)) for timer, failure in items]
@@ -146,9 +152,10 @@ class ParkedTimers:
         """Describe a parked timer or effect for an operator. A later build may have removed the
         classes of a dropped result."""
         id, kind = timer.message_id, "timer"
-        if id == EFFECT:
+        if id == EFFECT:  # The timer's body is an effect or a post, with a message of its own.
             effect = decode_effect(timer.body)
-            id, kind = effect.message_id, "returned post" if is_returned_post(effect) else "result"
+            id = effect.message_id
+            kind = "returned post" if is_returned_post(effect) else "result"
         cls, actor = self.app.messages.get(id), self.app.actor_types.get(timer.actor_type)
         return requests.ParkedRow(
             timer.id,
@@ -162,7 +169,9 @@ class ParkedTimers:
 
 def _chosen(id: int | None, ids: Collection[int]) -> list[int]:
     """Return all ids if `id` is None, and otherwise just that id, if it is among them."""
-    return [*ids] if id is None else [id] if id in ids else []
+    if id is None:
+        return [*ids]
+    return [id] if id in ids else []
 
 
 def _chosen_dropped(id: int | None, queue: DeadLetterQueue[int], skip: int = 0) -> list[int]:

@@ -1,13 +1,17 @@
-"""Follows a path into an actor. A *place* is what a path leads to: a field, or an item or a field
-inside it, with its declared type.
+"""Follows a path into an actor. A `Place` is the location that a path leads to: a field, or an item
+or a field inside it, with its declared type.
 
 A path holds the name of each field and the encoding of each key or index (operator_requests.py).
 Following one runs no code of the application, except to decode a key. Operators use paths to
 *correct* an actor, that is, to change its state by hand.
 
 Types are msgspec's descriptions (`inspect.Type`), and are called `info` here. A `hint` is the
-annotation that such a description stands for. A place is *open* if its type is undeclared, so that
-only its value tells what parts it has (open_places.py). `OPEN` is the type of those parts.
+annotation that such a description stands for. A *member* is one alternative of a union. Where a
+type is undeclared (`is_open`), only the value tells what parts it has (open_places.py). `OPEN` is
+the type of those parts.
+
+The file has three parts: reading and writing a location, following a path (`follow` calls
+`member_for` and `step_into` for each step), and turning an `info` back into a `hint` for decoding.
 
 Keys and values are encoded as lists of one item, which is why `[value]` and `(value,)` recur.
 """
@@ -70,7 +74,9 @@ class Place(NamedTuple):
         if type(self.label) is Attribute:
             return True
         cls = self.holder.__class__
-        return not is_frozen(cls) if is_record(cls) else not issubclass(cls, tuple)
+        if is_record(cls):
+            return not is_frozen(cls)
+        return not issubclass(cls, tuple)
 
     def decode(self, encoded: bytes) -> Any:
         """Decode a value for this place, with the fields that hooks compute."""
@@ -78,12 +84,14 @@ class Place(NamedTuple):
         (value,) = decoding_from(DataOrigin.CLIENT, decode, encoded)
         if open_places.is_open(self.type):
             return read_shown(value)
-        if any(mark in encoded for mark in open_places.MARKS) and _has_open_places(self.type):
+        # A mark such as `$class` is only understood if the location itself is undeclared. Inside a
+        # declared value, it would be stored as an ordinary key.
+        if any(mark in encoded for mark in open_places.MARKS) and _has_undeclared_parts(self.type):
             raise ValueError("set each undeclared value that has a `$class` by its own path")
         return value
 
 
-def _has_open_places(info: inspect.Type) -> bool:
+def _has_undeclared_parts(info: inspect.Type) -> bool:
     return any(isinstance(member.info, inspect.AnyType) for member in all_members(info))
 
 
@@ -100,7 +108,8 @@ class ScalarField(NamedTuple):
 def scalar_fields(cls: type) -> dict[str, ScalarField]:
     """The fields of an actor class that are a str, an int, a bool or a Decimal."""
     fields: dict[str, ScalarField] = {}
-    for name, info in (field_types(alternatives(type_info(cls))[0]) or {}).items():
+    class_info = alternatives(type_info(cls))[0]
+    for name, info in (field_types(class_info) or {}).items():
         is_text = isinstance(info, inspect.StrType | inspect.DecimalType)
         if is_text or isinstance(info, inspect.IntType | inspect.BoolType):
             read_json = msgspec.json.Decoder(hint_of(info)).decode
@@ -114,9 +123,9 @@ def read(holder: Any, label: Any) -> Any:
         return open_places.attributes(holder)[label]
     if _is_record(holder.__class__):
         return getattr(holder, label)
-    return (
-        holder.get(label, MISSING) if issubclass(holder.__class__, dict | Table) else holder[label]
-    )
+    if issubclass(holder.__class__, dict | Table):
+        return holder.get(label, MISSING)
+    return holder[label]
 
 
 def write(holder: Any, label: Any, value: Any) -> None:
@@ -160,8 +169,10 @@ def field_refusing(value: object, path: Sequence[Place]) -> str:
     if not is_extreme_for(value, fields):
         return ""
     # A place that already holds an extreme number may get another.
-    is_taken_back = RUNNING_ENTRY.rules.extremes_taken_back and holds_extreme(path[-1].value)
-    return "" if is_taken_back else fields[-1][1]
+    if RUNNING_ENTRY.rules.extremes_taken_back and holds_extreme(path[-1].value):
+        return ""
+    _, innermost_name = fields[-1]
+    return innermost_name
 
 
 def follow(actor: object, path: Sequence[Step]) -> list[Place]:
@@ -169,13 +180,15 @@ def follow(actor: object, path: Sequence[Step]) -> list[Place]:
     value, info = actor, type_info(type(actor))
     places: list[Place] = []
     for step in path:
-        places.append(place := step_into(value, member_for(value, info), step))
+        place = step_into(value, member_for(value, info), step)
+        places.append(place)
         value, info = place.value, place.type
     return places
 
 
 def member_for(value: object, info: inspect.Type) -> inspect.Type:
-    """The alternative of a union that this value belongs to, if the value has parts."""
+    """Return the type by which a path goes on inside this value: the member of `info` that the
+    value belongs to, or OPEN if only the value can tell. Raises NoSuchPlace if it has no parts."""
     if open_places.is_open(info) and _is_declared_record(value):
         return type_info(type(value))
     if open_places.is_open(info) and open_places.has_parts(value):
@@ -183,11 +196,12 @@ def member_for(value: object, info: inspect.Type) -> inspect.Type:
     for member in alternatives(info):
         if isinstance(member, inspect.DictType) and isinstance(value, dict | Table):
             return member
-        has_parts = inspect.DataclassType | inspect.ListType | inspect.VarTupleType
-        if isinstance(member, has_parts | inspect.TupleType):
+        record_or_sequence = inspect.DataclassType | inspect.ListType | inspect.VarTupleType
+        if isinstance(member, record_or_sequence | inspect.TupleType):
             cls = class_of_values(member)
             cls = get_origin(cls) or cls
             if isinstance(value, cls):
+                # A subclass may have fields that the declared record lacks.
                 is_subclass = _is_record(cls) and type(value) is not cls and has_owner(value)
                 return member_for(value, OPEN) if is_subclass else member
     raise NoSuchPlace("does not exist" if value is MISSING else "can only be set as a whole")
@@ -221,19 +235,21 @@ def step_into(value: Any, member: inspect.Type, step: Step) -> Place:
     if (fields := field_types(member)) is not None:
         if not isinstance(step, str) or step not in fields:
             raise NoSuchPlace(f"has no such field; it has {', '.join(fields) or 'none'}")
-        is_tuple = isinstance(member, NamedTupleType)
-        return Place(value, [*fields].index(step) if is_tuple else step, fields[step])
+        if isinstance(member, NamedTupleType):  # Its items are read by index.
+            return Place(value, [*fields].index(step), fields[step])
+        return Place(value, step, fields[step])
     if isinstance(step, str):
         raise NoSuchPlace("has no fields")
     if isinstance(member, inspect.DictType):
-        return Place(value, Place(value, None, member.key_type).decode(*step), member.value_type)
+        # A key is decoded as a value would be for a location of the key's type.
+        key = Place(value, None, member.key_type).decode(*step)
+        return Place(value, key, member.value_type)
     (index,) = msgspec.msgpack.decode(step[0], type=tuple[int])
     if not 0 <= index < len(value):
         raise NoSuchPlace(f"has {len(value)} items")
-    is_fixed = isinstance(member, inspect.TupleType)
-    return Place(
-        value, index, member.item_types[index] if is_fixed else cast(Any, member).item_type
-    )
+    if isinstance(member, inspect.TupleType):  # Each of its items has a type of its own.
+        return Place(value, index, member.item_types[index])
+    return Place(value, index, cast(Any, member).item_type)
 
 
 def path_text(path: Sequence[Step]) -> str:
@@ -242,9 +258,10 @@ def path_text(path: Sequence[Step]) -> str:
 
 
 def _step_text(step: Step) -> str:
-    return (
-        f".{step}" if isinstance(step, str) else f"[{msgspec.json.encode(plain(*step)).decode()}]"
-    )
+    if isinstance(step, str):
+        return f".{step}"
+    key_json = msgspec.json.encode(plain(*step)).decode()
+    return f"[{key_json}]"
 
 
 def plain(encoded: bytes) -> Any:
@@ -255,7 +272,8 @@ def plain(encoded: bytes) -> Any:
 
 
 def list_hint_of(info: inspect.Type) -> Any:
-    """The annotation of a list of this type. A correction in bulk asks for it in every row."""
+    """Return the annotation of a list of this type. It is cached, since a correction in bulk asks
+    for it in every row."""
     entry = _list_hint_entry(id(info))
     if not entry:
         entry += info, cast(Any, list)[hint_of(info)]
@@ -295,6 +313,7 @@ def hint_of(info: inspect.Type) -> Any:
 
 
 def _arguments(info: inspect.Type) -> tuple[Any, ...]:
+    """Return the arguments of a container's annotation, such as `(str, int)` for a dict."""
     if isinstance(info, inspect.DictType):
         return hint_of(info.key_type), hint_of(info.value_type)
     if isinstance(info, inspect.TupleType):

@@ -1,5 +1,7 @@
 """An operator's requests about quarantined actors: to list them, and to put one back into service.
 
+A *quarantined* actor is out of service, since its state may be wrong.
+
 A new build releases only the actors whose state is certain (quarantines.py). For the others, the
 operator decides whether the actor continues with the state that it has, or is deleted.
 """
@@ -41,27 +43,32 @@ class QuarantinedActors:
         return requests.QuarantinedRows(rows, len(quarantined))
 
     def release(self, request: requests.ReleaseActor) -> requests.Done:
-        """End the quarantine, unless another one has begun since the operator looked."""
-        state, name = self.state, (request.actor_type, request.key)
-        quarantine = state.quarantined.get(name)
+        """End the quarantine, unless another one has begun since the operator looked. With
+        `request.deletes`, the actor is deleted as well."""
+        state, address = self.state, (request.actor_type, request.key)
+        quarantine = state.quarantined.get(address)
         if quarantine is None or quarantine.index != request.index:
             return requests.Done(False)
         actor = self.app.actor_types[request.actor_type]
         if request.deletes:
-            state.actors_count -= state.actors[actor.id].pop(request.key, None) is not None
+            existed = state.actors[actor.id].pop(request.key, None) is not None
+            if existed:
+                state.actors_count -= 1
+            # End what belongs to the actor, such as its timers, as any deletion does.
             position = self.executor.context.position
-            lifetimes.apply(state, Lifetime(*name, begins=False), position)
+            lifetimes.apply(state, Lifetime(*address, begins=False), position)
             if self._context._rules.dropped_orphans_refused:
-                state.timers.orphan_dropped(name)
+                state.timers.orphan_dropped(address)
             if self._context._rules.admissions_end_with_actor:
-                lifetimes.end_admissions(self.app, state, name)
-        del state.quarantined[name]
+                lifetimes.end_admissions(self.app, state, address)
+        del state.quarantined[address]
         if not self._index(actor, request.key):
-            indexes.index_one(self._context._indexes, state, name, adds=False)
-            state.quarantined[name] = quarantine
+            # Take the actor out of the indexes again, and put it back into quarantine.
+            indexes.index_one(self._context._indexes, state, address, adds=False)
+            state.quarantined[address] = quarantine
             self._refill(actor)
             raise Rejected("its state does not fit its indexes, so it can only be deleted")
-        state.timers.wake()
+        state.timers.wake()  # The actor's timers have been waiting for the end of the quarantine.
         self.executor.change_log.forget()
         return requests.Done(True)
 

@@ -1,9 +1,12 @@
 """Turns the rows of a file into corrections, one for each row (`leftfold set --from`).
 
 Commands may have changed an actor since the file was made, and a correction must not overwrite
-their work. So a *place*, which is a field or an item, is set only if it holds the value that the
-file expects. If the file expects none, the place must hold its default. A place that already has
-its new value needs no change. This is a query, so nothing here is replicated.
+their work. So a field or an item (a `Place`) is set only if it holds the value that the file
+expects. If the file expects none, it must hold its default, unless the request `overwrites`. One
+that already has its new value needs no change. This is a query, so nothing here is replicated.
+
+A row is the key of an actor and some cells. A `Cell` has a path as text (`cell.place`), the text of
+the new value, and perhaps the text of the expected value.
 
 A row takes one of two routes. `RowQueries._edit` handles any row, and collects the examples that
 the operator is shown. Once there are enough examples of cells that are set, `_scalar_reader` offers
@@ -68,7 +71,9 @@ class RowQueries:
     _examples: list[tuple[int, CellOutcome, ChangeRow]] = Factory(
         list[tuple[int, CellOutcome, ChangeRow]]
     )
+    """The cells that the operator is shown: the row's position, the outcome and the change."""
     _outcomes: Counter[CellOutcome] = Factory(Counter[CellOutcome])
+    """How many cells have had each outcome, counting only those that `_edit` has handled."""
 
     def describe(self, request: DescribeColumns) -> Columns:
         """Return what kind of cell each column holds. A place that does not exist counts as text,
@@ -84,23 +89,24 @@ class RowQueries:
         others."""
         actor = self._actor(request.actor)
         instances = self.state.actors[actor.id]
-        is_literal = actor.key is str and not actor.has_text_keys
+        # A plain string key is the cell's text as it is. Any other key has to be parsed.
+        has_literal_keys = actor.key is str and not actor.has_text_keys
         scalar_changes = _scalar_reader(actor.cls, request)
-        has_examples = False
+        has_enough_examples = False
         rows: list[PreparedRow] = []
         for position, (key_text, cells) in enumerate(request.rows):
             try:
-                key = key_text.encode() if is_literal else key_of(actor, key_text)
+                key = key_text.encode() if has_literal_keys else key_of(actor, key_text)
                 instance = instances.get(key)
                 if instance is None:
                     rows.append(PreparedRow(key, [], [CellOutcome.NO_ACTOR] * len(cells)))
-                elif has_examples and (changes := scalar_changes(instance, cells)):
+                elif has_enough_examples and (changes := scalar_changes(instance, cells)):
                     rows.append(PreparedRow(key, changes, [SET] * len(cells)))
                 else:
                     edits = Edits(instance, actor, {}, [], [])
                     outcomes = self._edit(edits, request, position)
                     rows.append(PreparedRow(key, edits.in_order(), outcomes))
-                    has_examples = self._outcomes[SET] >= EXAMPLES_MAX
+                    has_enough_examples = self._outcomes[SET] >= EXAMPLES_MAX
             except Rejected as mistake:
                 rows.append(PreparedRow(b"", [], [], shortened(mistake.reason)))
         return PreparedRows(actor.id, rows, self._examples)
@@ -111,25 +117,26 @@ class RowQueries:
         return TerminalQueries(self.app, self.state, self.executor).actor_named(name, ())
 
     def _edit(self, edits: Edits, request: PrepareRows, position: int) -> list[CellOutcome]:
-        """Add the changes of any row, and note its cells as examples."""
+        """Add the changes of the row at this position to `edits`, and return the outcome of each of
+        its cells. The first cells with each outcome are kept as examples."""
         _, cells = request.rows[position]
         outcomes: list[CellOutcome] = []
         for cell in cells:
-            labels, rest = split_place(cell.place)
-            if rest is not None:
+            labels, text_after_path = split_place(cell.place)
+            if text_after_path is not None:
                 raise Rejected(f"{cell.place!r} does not name a field, as cents or address.city do")
-            old = edits.find(labels)
-            place = old.places[-1]
+            excerpt = edits.find(labels)
+            place = excerpt.places[-1]
             value = _read(cell.value, place, cell.place, request)
             outcome = _outcome(cell, place, value, request)
             if outcome is SET:
-                _check_usual(value, old.places, cell.place)
+                _check_not_extreme(value, excerpt.places, cell.place)
                 _check_keeps_dicts(place.value, value, cell.place)
-                edits.put(old, value)
+                edits.put(excerpt, value)
             outcomes.append(outcome)
             self._outcomes[outcome] += 1
             if self._outcomes[outcome] <= EXAMPLES_MAX:
-                self._examples.append((position, outcome, change_row(old, value)))
+                self._examples.append((position, outcome, change_row(excerpt, value)))
         return outcomes
 
 
@@ -150,6 +157,7 @@ def _scalar_reader(cls: type, request: PrepareRows) -> Callable[[object, list[Ce
                 is_expected = current == _read_scalar(*expected, field, is_json)
             else:
                 is_expected = overwrites or current == default(name)
+            # The cell could not be read quickly, is already set, or must be left alone.
             if value is None or value == current or not is_expected:
                 return []
             if type(value) is Decimal and is_extreme_for(value, [(cls, name)]):
@@ -172,6 +180,7 @@ def _read_scalar(text: str | None, field: ScalarField, is_json: bool) -> object:
         value = field.read_json(_encode_json(text) if field.is_text and not is_json else text)
     except ValueError:
         return None
+    # A Decimal that is NaN, infinite or zero is left to `_read` too.
     is_unusual = type(value) is Decimal and not (value.is_finite() and value)
     return None if is_unusual else value
 
@@ -199,7 +208,7 @@ def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> C
     return SET if is_expected else CellOutcome.LEFT_ALONE
 
 
-def _check_usual(value: object, path: list[Place], name: str) -> None:
+def _check_not_extreme(value: object, path: list[Place], name: str) -> None:
     """Refuse an extreme number now. The correction would be refused anyway, but only after the rows
     before it were applied."""
     if field_refusing(value, path):
@@ -212,13 +221,13 @@ def _check_keeps_dicts(current: object, value: object, name: str) -> None:
     if not is_record(current.__class__) or value.__class__ is not current.__class__:
         return
     for field in field_names(current.__class__):
-        old, new = getattr(current, field), getattr(value, field)
-        if issubclass(old.__class__, dict | Table) and old and not new:
+        current_value, new_value = getattr(current, field), getattr(value, field)
+        if issubclass(current_value.__class__, dict | Table) and current_value and not new_value:
             raise Rejected(
                 f"the value for {name} lacks a dict, and would empty {name}.{field}: give each "
                 f"field of {name} a column of its own"
             )
-        _check_keeps_dicts(old, new, f"{name}.{field}")
+        _check_keeps_dicts(current_value, new_value, f"{name}.{field}")
 
 
 def _is_same(current: Any, value: Any) -> bool:

@@ -4,6 +4,9 @@ Whatever bytes a client sends, the answer is a reply: a request that does not de
 changes nothing. The tables COMMANDS and QUERIES at the end say what answers each request. This file
 itself answers the requests about events, ids, types of keys, and *holds*, which keep events until
 an exporter has read them.
+
+Most requests go to a class in a neighboring file, which `answer` creates for the one request. Such
+a method returns a reply object, a `Refusal`, or a finished `Answer`, or it raises `Rejected`.
 """
 
 from collections.abc import Callable, Mapping
@@ -58,8 +61,10 @@ DECODERS: dict[int, Callable[[bytes], Any]] = {
     number: msgspec.msgpack.Decoder(cls).decode for number, cls in requests.REQUESTS.items()
 }
 SET_PURPOSE = message_version(effect_requests.SetPurpose)
-"""Only a log that marks a restore knows this request."""
+"""The number of the request that says what a restored cluster is for. A cluster that was not
+restored treats it as unknown."""
 READ_AHEAD_BYTES = 512 << 10
+"""The most bytes of events in one answer to a reader that asks to read ahead."""
 WRAPPERS = (
     requests.ImportMessage,
     requests.RetryDeadLetter,
@@ -87,18 +92,21 @@ def answer(
     place of a message's version.
     """
     handler = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
-    version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
+    cluster_version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
     if number == SET_PURPOSE and state.restore is None:
         handler = None
-    if handler is None or version < requests.FIRST_VERSIONS.get(number, 0):
+    if handler is None or cluster_version < requests.FIRST_VERSIONS.get(number, 0):
         return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
     try:
-        request = _decoder(number, version)(body)
+        request = _decoder(number, cluster_version)(body)
     except msgspec.MsgspecError, ValueError, RecursionError:
         return Status.BAD_REQUEST, 0, b"system request %d does not decode" % number
-    owner, method = handler
+    handler_class, method = handler
     try:
-        reply = method(state if owner is None else owner(app, state, executor), request)
+        if handler_class is None:
+            reply = method(state, request)
+        else:
+            reply = method(handler_class(app, state, executor), request)
     except Rejected as rejected:
         return Status.REJECTED, 0, shortened(rejected.reason).encode()
     if type(reply) is tuple:  # This is the answer to the application's message inside the request.
@@ -107,10 +115,10 @@ def answer(
         return OK, SYSTEM, record_codec(type(reply)).encode(reply) or encode_64_bits(reply)
     if isinstance(reply, Refusal):
         return reply.status, 0, reply.body
-    if owner is TrackedQueries:  # This request needs none of the app's conversions.
+    if handler_class is TrackedQueries:  # This request needs none of the app's conversions.
         return OK, SYSTEM, encode_64_bits(reply)
     encoded = encode_body(reply)
-    if owner in (TerminalQueries, RowQueries) and len(encoded) > ANSWER_BYTES_MAX:
+    if handler_class in (TerminalQueries, RowQueries) and len(encoded) > ANSWER_BYTES_MAX:
         sizes = len(encoded), ANSWER_BYTES_MAX
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes
     return OK, SYSTEM, encoded
@@ -123,6 +131,7 @@ def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
     known = [field for field in fields(cls) if field.metadata.get("since", 0) <= version]
     if len(known) == len(fields(cls)):
         return DECODERS[number]
+    # Decode into a class with only the known fields, so that the newer ones keep their defaults.
     older = {field.name: attrs.field(type=field.type, default=field.default) for field in known}
     decode = msgspec.msgpack.Decoder(attrs.make_class(cls.__name__, older)).decode
     return lambda body: cls(**attrs.asdict(decode(body), recurse=False))
@@ -132,7 +141,8 @@ def inner_command(
     id: int, version: int | None, body: bytes, ids: Mapping[str, int] = {}
 ) -> EncodedCommand | None:
     """The application's command within one of the WRAPPERS, for tools that display the log. A plain
-    method may come by name, and gets its id from `ids`."""
+    method may come by name, and gets its id from `ids`. The `version` of a system request is its
+    number. Returns None for any other message, and for a post that has come back after failing."""
     if id != SYSTEM or not version or requests.REQUESTS.get(version) not in WRAPPERS:
         return None
     try:
@@ -168,14 +178,15 @@ class Holds:
         check_name(request.name)
         if not state.streams.has_room_for(request.name):
             raise Rejected(f"there are {HOLDS_MAX} holds: release one whose exporter has ended")
-        if request.position[0] >= state.index:
+        requested_index, _ = request.position
+        if requested_index >= state.index:
             raise Rejected("the log has not reached this position")
         position = max(request.position, state.events.floor)
         if position != request.position and not request.accept_gap:
             return requests.HoldPosition(None)
-        before = state.streams.holds.get(request.name)
+        existing = state.streams.holds.get(request.name)
         hold = Hold(
-            position if before is None else before.start,
+            position if existing is None else existing.start,
             position,
             request.sink_end,
             request.bytes_max if request.limits_bytes else NO_LIMIT,
@@ -183,13 +194,14 @@ class Holds:
             state.clock_ns,
         )
         # Posts to another cluster must not be lost, so their hold gets no limits.
-        is_owed = is_hold_of_posts(request.name) and self.executor.rules.owed_work_kept
-        state.streams.holds[request.name] = hold.unlimited() if is_owed else hold
+        keeps_posts = is_hold_of_posts(request.name) and self.executor.rules.owed_work_kept
+        state.streams.holds[request.name] = hold.unlimited() if keeps_posts else hold
         state.streams.protect(state.events)
         return requests.HoldPosition(position)
 
     def release(self, request: requests.ReleaseHold) -> Done:
-        """Remove a hold. This takes no memory."""
+        """Remove a hold. `request.checked` is the position up to which the sender has found no
+        unsent post. If the hold has a post after that, the request is rejected."""
         state = self.state
         if request.checked is not None:
             newer = events_of(state.events.read(request.checked, HOLD_BYTES))
@@ -201,6 +213,8 @@ class Holds:
 
 
 def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
+    """Summarize the effects, holds and imported sources for an operator. A source is shown with
+    only its latest dead letter, and without its origin."""
     holds, sources = state.streams.holds, state.streams.sources_to_show()
     return requests.Overview(
         len(state.timers.effects.by_key),
@@ -220,10 +234,14 @@ def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
 
 
 def _deny(_: State, request: requests.Denied) -> Refusal:
+    """Answer the request that a gateway has put in place of a command which the client's token
+    does not permit."""
     return Refusal(Status.FORBIDDEN, shortened(request.reason).encode())
 
 
 def _fence(_: State, request: requests.Fence) -> Refusal:
+    """Use up a request number without running anything. The session keeps the reply, so whoever
+    resumes the session can read the memo in it."""
     return Refusal(Status.UNKNOWN_MESSAGE, request.memo[:OUTSIDE_BYTES_MAX])
 
 
@@ -231,11 +249,10 @@ def _read_ids(state: State, request: requests.ReadIds) -> requests.Ids:
     """Return the ids that the log has given to these names. For the other names, return the ids
     that the next build would give them, without storing those."""
     unknown = sorted(set(request.names) - state.ids.keys())
-    table = (
-        assign(state.ids, (Claim((name,), None, name.startswith(ACTOR), name) for name in unknown))
-        if unknown
-        else state.ids
-    )
+    table = state.ids
+    if unknown:
+        claims = (Claim((name,), None, name.startswith(ACTOR), name) for name in unknown)
+        table = assign(state.ids, claims)
     assigned = {name: table[name] for name in request.names if name in state.ids}
     return requests.Ids(assigned, {name: table[name] for name in unknown})
 

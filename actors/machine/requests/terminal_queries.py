@@ -11,7 +11,12 @@ pydantic's classes in its own process, with `with_arguments`.
 - Calls. Words such as `Account alice deposit cents=5` become an encoded command.
 - Corrections, which change an actor's state by hand. `holds["h1"].cents=5` is split into *labels*
   (the parts of the path as typed), which become *steps* (field names, and encoded keys or indexes),
-  which lead to *places* (places.py). Each change carries a digest of the value that it replaces.
+  which lead to locations (`Place` in places.py).
+  Each change carries a digest of the value that it replaces.
+
+Throughout, `info` is msgspec's description of a type, and a `member` is one alternative of a union.
+A `Route` says which method takes a message. The app's *functions* are the methods of an actor that
+has no key (`is_keyless`). An `Excerpt` is a path with the value that is now at its end.
 
 Nothing is run or changed here. The terminal gets the prepared command or correction, and sends it.
 """
@@ -88,7 +93,11 @@ class TerminalQueries:
 
     def prepare_call(self, request: requests.PrepareCall) -> requests.PreparedCall:
         """Turn the words that an operator has typed into a call. If they name no method, the answer
-        names the class whose methods to list."""
+        names the class whose methods to list.
+
+        The words are `CLASS KEY METHOD ARGUMENT...` or `FUNCTION ARGUMENT...`. Those for a job have
+        no KEY, and `request.has_key` is then false.
+        """
         first, *rest = request.words or [""]
         functions = {
             _short_name(route): route for route in self._routes() if route.actor.is_keyless
@@ -99,18 +108,22 @@ class TerminalQueries:
             return requests.PreparedCall(None, "")
         actor = self.actor_named(first, functions)
         routes = {_short_name(route): route for route in self._routes() if route.actor is actor}
-        if request.has_key and rest and rest[0] in routes and (len(rest) == 1 or "=" in rest[1]):
-            raise Rejected(f"the key is missing: write {actor.name} KEY {rest[0]}")
-        if len(rest) <= request.has_key:  # No method follows the key, if there is one.
+        if request.has_key and rest and rest[0] in routes:
+            # A key may equal a method's name, but then a method has to follow it.
+            is_key_missing = len(rest) == 1 or "=" in rest[1]
+            if is_key_missing:
+                raise Rejected(f"the key is missing: write {actor.name} KEY {rest[0]}")
+        key_words = 1 if request.has_key else 0
+        if len(rest) <= key_words:  # The words name no method.
             return requests.PreparedCall(None, actor.name)
         key = self._key(actor, rest.pop(0)) if request.has_key else NO_KEY
-        by_class = {route.message.__name__: route for route in routes.values()}
-        route = routes.get(rest[0]) or by_class.get(rest[0])
+        method_name, *arguments = rest
+        by_message_class = {route.message.__name__: route for route in routes.values()}
+        route = routes.get(method_name) or by_message_class.get(method_name)
         if route is None:
-            raise Rejected(
-                f"{actor.name} has no command or query {rest[0]}{_hint(rest[0], routes)}"
-            )
-        return _prepared(route, key, rest[1:], request)
+            suggestion = _suggestion(method_name, routes)
+            raise Rejected(f"{actor.name} has no command or query {method_name}{suggestion}")
+        return _prepared(route, key, arguments, request)
 
     def show_reply(self, request: requests.ShowReply) -> requests.Json:
         """A reply as JSON."""
@@ -129,10 +142,11 @@ class TerminalQueries:
         """The answer to a query as JSON, or its refusal."""
         caller = request.caller if isinstance(request, requests.ShowAnswerAs) else ""
         queries = OperatorCommands(self.app, self.state, self.executor)
-        status, id, body = answer = queries.query_as(requests.QueryAs(caller, request.command))
-        if status:
+        answer = queries.query_as(requests.QueryAs(caller, request.command))
+        status, id, body = answer
+        if status:  # Any status other than OK, which is 0.
             return answer
-        if not id:
+        if not id:  # The query has returned None.
             return requests.Json("null")
         return self.show_reply(requests.ShowReply(id, self.app.versions.get(id, 0), body))
 
@@ -165,7 +179,8 @@ class TerminalQueries:
         part of an actor's key."""
         key = key_of(actor, text)
         instances = self.state.actors[actor.id]
-        if actor.key is not str or unquoted(text) == text or text.encode() not in instances:
+        is_quoted_string = actor.key is str and unquoted(text) != text
+        if not is_quoted_string or text.encode() not in instances:
             return key
         if key in instances:
             raise Rejected(
@@ -175,6 +190,8 @@ class TerminalQueries:
         return text.encode()
 
     def _routes(self) -> list[Route]:
+        """Return the routes that an operator may call, sorted, with the functions last. Migrations
+        and internal queries are left out."""
         routes = [*self.app.commands.values(), *self.app.queries.values()]
         return sorted(
             (
@@ -197,11 +214,14 @@ class TerminalQueries:
         actors = self._actors()
         if name not in actors:
             kind = "class or function" if functions else "class"
-            raise Rejected(f"the app has no {kind} {name}{_hint(name, [*actors, *functions])}")
+            raise Rejected(
+                f"the app has no {kind} {name}{_suggestion(name, [*actors, *functions])}"
+            )
         return actors[name]
 
 
-def _hint(name: str, known: Collection[str]) -> str:
+def _suggestion(name: str, known: Collection[str]) -> str:
+    """Return the end of an error about an unknown name: the closest known name, or a list."""
     if close := difflib.get_close_matches(name, known, 1):
         return f": did you mean {close[0]}?"
     return f"; it has {', '.join(islice(known, ROWS_MAX)) or 'none'}"
@@ -230,9 +250,11 @@ def _json(value: object, info: inspect.Type) -> str:
 
 
 def _json_in_message(value: object, info: inspect.Type) -> str:
-    """Show a member of an enum of tuples by its value, as `call` takes it. Only the state names it."""
-    is_member = value is not None and tuple_enum_in(info)
-    return msgspec.json.encode(to_plain(value, STATE)).decode() if is_member else _json(value, info)
+    """Return the JSON of a value in a message. It differs from `_json` only for a member of an enum
+    whose values are tuples: the state shows its name, but `leftfold call` takes its value."""
+    if value is not None and tuple_enum_in(info):
+        return msgspec.json.encode(to_plain(value, STATE)).decode()
+    return _json(value, info)
 
 
 def _type_text(info: inspect.Type) -> str:
@@ -246,12 +268,12 @@ def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
         yield string, True
         yield string, False  # A number has quotes too where it is a key of a JSON object.
         return
-    if not all(isinstance(member, inspect.StrType) for member in alternatives(info)):
+    is_string_member = [isinstance(member, inspect.StrType) for member in alternatives(info)]
+    if not all(is_string_member):
         with suppress(msgspec.DecodeError):
             yield decode_exactly(text), True
-        if text.startswith(("[", "{")) and not any(
-            isinstance(member, inspect.StrType) for member in alternatives(info)
-        ):
+        # Text that begins like a list or an object must be JSON, unless the type allows a string.
+        if text.startswith(("[", "{")) and not any(is_string_member):
             decode_exactly(text)  # Its error says where the JSON is malformed.
             return
     yield text, False
@@ -275,8 +297,13 @@ def first_fitting(
     read: Callable[..., Any] = from_plain,
 ) -> Any:
     """Return the first reading that has this type. If none has, raise Rejected with the error of
-    the first reading."""
-    hint, errors = places.list_hint_of(info), list[str]()
+    the first reading.
+
+    `name` is what the errors call the value. `read` converts plain values to the type. It gets each
+    reading as a list of one item, so its errors say `$[0]`, which is replaced here.
+    """
+    hint = places.list_hint_of(info)
+    errors: list[str] = []
     try:
         for plain, is_strict in readings:
             try:
@@ -285,11 +312,13 @@ def first_fitting(
             except Exception as error:  # noqa: BLE001 (a validator may raise anything)
                 errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
                 continue
+            # The conversion ignores fields that the type lacks, so look for a misspelled one. Any
+            # other `read` builds pydantic's classes, which judge their own fields.
             is_built = read is not from_plain
             is_nested = plain.__class__ in NESTING
             if is_nested and (unknown := unknown_field([plain], hint, skips_pydantic=is_built)):
                 raise Rejected(
-                    f"{name} has no field {unknown.name}{_hint(unknown.name, unknown.known)}"
+                    f"{name} has no field {unknown.name}{_suggestion(unknown.name, unknown.known)}"
                 )
             return value
     except RecursionError:
@@ -339,6 +368,7 @@ def with_arguments(call: requests.PreparedCall, app: App) -> requests.PreparedCa
 
 
 def _built(call: requests.PreparedCall, route: Route) -> requests.PreparedCall:
+    """Return the call with its typed arguments parsed, and encoded as the command's body."""
     assert call.command is not None and call.unbuilt_arguments is not None
     body = _body_of(route, _values_of(route, call.unbuilt_arguments))
     command = evolve(call.command, version=route.versions.current, body=body)
@@ -351,12 +381,15 @@ def _values_of(route: Route, arguments: list[str]) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for argument in arguments:
         named = NAMED.fullmatch(argument)
-        unfilled = (name for name in fields if name not in values)
-        name, text = named.groups() if named else (next(unfilled, ""), argument)
+        if named:
+            name, text = named.groups()
+        else:
+            unfilled = (parameter for parameter in fields if parameter not in values)
+            name, text = next(unfilled, ""), argument
         if not name:
             raise Rejected(f"{argument!r} is one argument too many for {_usage(route)}")
         if name not in fields:
-            raise Rejected(f"{method.name} has no parameter {name}{_hint(name, fields)}")
+            raise Rejected(f"{method.name} has no parameter {name}{_suggestion(name, fields)}")
         if name in values:
             raise Rejected(f"{name} is given twice")
         info = fields[name].type
@@ -405,7 +438,10 @@ def _method_row(route: Route) -> requests.MethodRow:
         _type_text(_fields(cls)["value"].type) if is_boxed(cls) else cls.__name__
         for cls in route.replies
     )
-    kind = "query" if method.kind == "query" else "internal" if method.internal else "command"
+    if method.kind == "query":
+        kind = "query"
+    else:
+        kind = "internal" if method.internal else "command"
     return requests.MethodRow(
         "" if route.actor.is_keyless else route.actor.name,
         _short_name(route),
@@ -419,15 +455,22 @@ def _method_row(route: Route) -> requests.MethodRow:
 
 
 def split_place(text: str) -> tuple[list[str], str | None]:
-    """The labels of a path such as `holds["h1"].cents` or `holds.h1.cents`, and what follows `=`."""
-    rest, labels = f".{text}", list[str]()
+    """Split typed text into the labels of its path, and the text after `=`, or None without `=`.
+
+    `holds["h1"].cents=5` gives `(["holds", '"h1"', "cents"], "5")`. The quotes may be left out, as
+    in `holds[h1].cents` or `holds.h1.cents`.
+    """
+    rest = f".{text}"  # With this dot, the first field looks like any other.
+    labels: list[str] = []
     while rest and rest[0] != "=":
         if bare := BARE_LABEL.match(rest):
             label, rest = bare[1] or bare[2], rest[bare.end() :]
         else:
+            # The label must be JSON in brackets. It may contain brackets itself, so only the JSON
+            # parser can find its end.
             end = 0
             with suppress(ValueError, RecursionError):
-                end = json.JSONDecoder().raw_decode(rest, 1)[1]
+                _, end = json.JSONDecoder().raw_decode(rest, 1)
             if rest[0] != "[" or rest[end : end + 1] != "]":
                 raise Rejected(f'{text!r} does not begin with a field, such as holds["h1"].cents')
             label, rest = rest[1:end], rest[end + 1 :]
@@ -436,22 +479,28 @@ def split_place(text: str) -> tuple[list[str], str | None]:
 
 
 def _step_for(label: str, value: object, member: inspect.Type) -> Step:
+    """Turn a typed label into a step inside a value of this type: a field's name, or a tuple with
+    one encoded key or index. The type OPEN means that the value is undeclared."""
     if member is OPEN:
         try:
             return open_places.step_for(label, value)
         except (ValueError, TypeError) as error:
             raise NoSuchPlace(f"has no such key: {error}") from None
     if (fields := places.field_types(member)) is not None:
+        # The field of a named tuple may be given by its position.
         is_position = label.isdecimal() and isinstance(member, inspect.TupleType)
-        return [*fields][int(label)] if is_position and int(label) < len(fields) else label
+        if is_position and int(label) < len(fields):
+            return [*fields][int(label)]
+        return label
     info = member.key_type if isinstance(member, inspect.DictType) else inspect.IntType()
     name = "its key" if isinstance(member, inspect.DictType) else "an index"
-    # The key of a row's item is as `leftfold sql` writes it.
+    # A label may come from a file's row, so the spelling of `leftfold sql` is tried as well.
     readings = chain(_readings(label, info), cell_readings(unquoted(label), info, is_json=False))
     return (encode([first_fitting(readings, info, name)]),)
 
 
 def _shown(value: object, info: inspect.Type) -> str | None:
+    """Return the text for a value in a preview, or None for an item that does not exist."""
     if value is MISSING:
         return None
     if isinstance(value, Sized) and not isinstance(value, str | bytes) and len(value) > SHOWN_MAX:
@@ -473,36 +522,40 @@ def _shown_excerpt(excerpt: Excerpt) -> str | None:
         return f"(more than {SHOWN_MAX} values)"
 
 
-def change_row(old: Excerpt, value: object) -> requests.ChangeRow:
+def change_row(current: Excerpt, value: object) -> requests.ChangeRow:
     """Return the row that shows an operator a place's value before and after a change."""
-    after = _shown(value, old.places[-1].type)
-    return requests.ChangeRow(places.path_text(old.path), _shown_excerpt(old), after)
+    after = _shown(value, current.places[-1].type)
+    return requests.ChangeRow(places.path_text(current.path), _shown_excerpt(current), after)
 
 
 def find_place(instance: object, name: str, labels: list[str]) -> tuple[list[Step], list[Place]]:
     """Return the steps that the labels stand for, and the place at each. Raises Rejected."""
-    path, found = list[Step](), list[Place]()
+    path: list[Step] = []
+    locations: list[Place] = []
     value, info = instance, type_info(type(instance))
     for label in labels:
         try:
             member = places.member_for(value, info)
             step = _step_for(label, value, member)
-            found.append(place := places.step_into(value, member, step))
+            place = places.step_into(value, member, step)
         except NoSuchPlace as error:
             holder = places.path_text(path) or name
             raise Rejected(f"cannot reach {label}: {holder} {error}") from None
         path.append(step)
+        locations.append(place)
         value, info = place.value, place.type
-    return path, found
+    return path, locations
 
 
 def _spliced(encoded: bytes, labels: list[Any], value: bytes) -> bytes:
-    """The encoding of a record or a tuple, with another value at a place inside it."""
+    """Return the encoding of a record or a tuple, with `value` at the location that the labels lead
+    to. The other parts stay encoded, as `msgspec.Raw`."""
     if not labels:
         return value
-    kind = dict[str, msgspec.Raw] if isinstance(labels[0], str) else list[msgspec.Raw]
+    label, *inner_labels = labels
+    kind = dict[str, msgspec.Raw] if isinstance(label, str) else list[msgspec.Raw]
     parts: Any = msgspec.msgpack.decode(encoded, type=kind)
-    parts[labels[0]] = msgspec.Raw(_spliced(bytes(parts[labels[0]]), labels[1:], value))
+    parts[label] = msgspec.Raw(_spliced(bytes(parts[label]), inner_labels, value))
     return msgspec.msgpack.encode(parts)
 
 
@@ -524,53 +577,65 @@ class Edits:
         labels, value_text = split_place(text)
         if value_text is None:
             raise Rejected(f"{text!r} has no value: write {text}=VALUE")
-        old = self.find(labels)
-        info = old.places[-1].type
-        value = _value_of(value_text, info, places.path_text(old.path))
-        self.put(old, value)
-        self.rows.append(change_row(old, read_shown(value) if open_places.is_open(info) else value))
+        current = self.find(labels)
+        info = current.places[-1].type
+        value = _value_of(value_text, info, places.path_text(current.path))
+        self.put(current, value)
+        self.rows.append(
+            change_row(current, read_shown(value) if open_places.is_open(info) else value)
+        )
 
-    def put(self, old: Excerpt, value: object) -> None:
-        """Record a new value in place of the old one. A place inside an immutable value changes
-        that whole value."""
-        path, found = old.path, old.places
+    def put(self, current: Excerpt, value: object) -> None:
+        """Record a new value for the location at the end of an excerpt's path.
+
+        A location inside an immutable value cannot be assigned, so the change replaces that whole
+        value. If `price` is a frozen record, `price.cents=5` assigns a new record to `price`.
+        """
+        path, locations = current.path, current.places
         self._claim(path)
-        # Find the innermost place that can be assigned. If the path goes on inside its value, the
-        # new value is spliced into that value's encoding.
-        depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
-        outer, whole = found[depth - 1], tuple(path[:depth])
-        before = self.changes[whole].value if whole in self.changes else None
-        if depth < len(path) and holds_objects(outer.value):
-            raise Rejected(
-                f"{places.path_text(whole)} cannot change, and holds shared or undeclared objects: use a command"
-            )
+        # Find the innermost location that can be assigned. `depth` steps lead to it.
+        writable = (at for at, place in enumerate(locations) if place.is_writable)
+        depth = max(writable, default=0) + 1
+        assigned = locations[depth - 1]
+        assigned_path = tuple(path[:depth])
         if depth < len(path):
+            if holds_objects(assigned.value):
+                raise Rejected(
+                    f"{places.path_text(assigned_path)} cannot change, and holds shared or undeclared objects: use a command"
+                )
+            # An earlier change may have set another part of the same immutable value.
+            earlier = self.changes[assigned_path].value if assigned_path in self.changes else None
             # Values are encoded as lists of one item. The 0 steps into the outer value's list, and
             # `[1:]` strips the one-byte header from the new value's list.
-            inside = [0, *(place.label for place in found[depth:])]
-            encoded = _spliced(before or encode([outer.value]), inside, encode([value])[1:])
+            inside = [0, *(place.label for place in locations[depth:])]
+            encoded = _spliced(earlier or encode([assigned.value]), inside, encode([value])[1:])
         else:
             encoded = encode([value])
         try:
-            outer.decode(encoded)
+            assigned.decode(encoded)  # This only checks that the replicas will accept the value.
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-            raise Rejected(f"{places.path_text(whole)}: {describe_with_limit(error)}") from None
-        replaced = old if depth == len(path) else Excerpt(old.graph_codec, [*whole], found[:depth])
-        self.changes[whole] = requests.Change([*whole], replaced.digest(), encoded)
+            raise Rejected(
+                f"{places.path_text(assigned_path)}: {describe_with_limit(error)}"
+            ) from None
+        if depth == len(path):
+            replaced = current
+        else:
+            replaced = Excerpt(current.graph_codec, [*assigned_path], locations[:depth])
+        self.changes[assigned_path] = requests.Change([*assigned_path], replaced.digest(), encoded)
 
     def remove(self, text: str) -> None:
         """Add the removal of an item of a dict or a list. Nothing else can be removed."""
         labels, value_text = split_place(text)
-        old = self.find(labels)
-        path, place = old.path, old.places[-1]
+        current = self.find(labels)
+        path, place = current.path, current.places[-1]
         is_field = is_record(place.holder.__class__) or type(place.label) is open_places.Attribute
         if value_text is not None or is_field or not place.is_writable:
             raise Rejected(f"{text} is not an item of a dict or a list, so it cannot be removed")
         if place.value is MISSING:
             raise Rejected(f"{places.path_text(path)} does not exist")
         self._claim(path)
-        self.rows.append(change_row(old, MISSING))
-        self.changes[tuple(path)] = requests.Change(path, old.digest(), None)
+        self.rows.append(change_row(current, MISSING))
+        self.changes[tuple(path)] = requests.Change(path, current.digest(), None)
 
     def in_order(self) -> list[requests.Change]:
         """Return the changes in the order in which to apply them. Removals come last, the innermost
@@ -579,21 +644,24 @@ class Edits:
         changes = self.changes.values()
         # `put` may have widened a change to a whole immutable value, which now encloses another.
         for path in self.changes:
-            if outer := next(
-                (path[:at] for at in range(len(path)) if path[:at] in self.changes), ()
-            ):
-                raise Rejected(
-                    f"{places.path_text(outer)} is replaced as a whole: set it in two steps"
-                )
-        removals = sorted((each for each in changes if each.value is None), key=removal_order)
-        return [*(each for each in changes if each.value is not None), *reversed(removals)]
+            for length in range(len(path)):
+                outer = path[:length]
+                if outer in self.changes:
+                    raise Rejected(
+                        f"{places.path_text(outer)} is replaced as a whole: set it in two steps"
+                    )
+        assignments = [change for change in changes if change.value is not None]
+        removals = sorted((change for change in changes if change.value is None), key=removal_order)
+        return [*assignments, *reversed(removals)]
 
     def _claim(self, path: list[Step]) -> None:
         """Record a path, and refuse it if it overlaps an earlier one."""
-        for other in self.paths:
-            if other[: len(path)] == path[: len(other)]:
+        for earlier in self.paths:
+            if earlier[: len(path)] == path[: len(earlier)]:  # One is a prefix of the other.
                 text = places.path_text(path)
-                raise Rejected(f"{places.path_text(other)} and {text} overlap: change one of them")
+                raise Rejected(
+                    f"{places.path_text(earlier)} and {text} overlap: change one of them"
+                )
         self.paths.append(path)
 
     def find(self, labels: list[str]) -> Excerpt:
@@ -602,5 +670,6 @@ class Edits:
 
 
 def _removal_order(instance: object, change: requests.Change) -> tuple[int, int]:
+    """Return the sort key of a removal: its depth, and its index if it has one."""
     label = places.follow(instance, change.path)[-1].label
     return len(change.path), label if type(label) is int else 0

@@ -26,6 +26,7 @@ from ..withdrawn_methods import WITHDRAWN, is_withdrawn
 from .access_verdicts import named_callers, verdict
 
 Refusals = dict[str, Outcome]
+"""The answer for each caller who is refused."""
 
 
 @define(eq=False)
@@ -69,6 +70,7 @@ class TrackedQueries:
         if is_withdrawn(self.app, self.state, request.message_id, request.stamp):
             outcome = self._outcome(request, (Status.UNKNOWN_MESSAGE, 0, WITHDRAWN))
             return outcome, dict.fromkeys(callers, outcome)
+        # One run of the guard may admit many callers. Only the rest need a check of their own.
         named = self._named_at_once(request, callers, has_read) if request.other_callers else ()
         refusals: Refusals = {}
         for caller in callers:
@@ -92,6 +94,9 @@ class TrackedQueries:
             actors.add((route.actor.id, request.key))
 
     def _report(self, outcome: Outcome, refusals: Refusals, has_read: ContextReads) -> Tracked:
+        """Add to an outcome what it depends on: single actors, ranges of indexes, and whole types.
+        A *whole type* is one of which the query may have read any actor, so its actors and ranges
+        need not be listed."""
         reads, log = self.executor.live_reads, self.executor.read_log
         whole_types = {*log.whole_types()}
         actors = [
@@ -99,16 +104,17 @@ class TrackedQueries:
             for id, key in reads.actors
             if key is not None and id not in whole_types
         ]
+        # The first item of a range's read is its actor type.
         ranges = [log.follow(read) for read in reads.ranges if read[0] not in whole_types]
         return Tracked(
             outcome,
             actors,
             [*log.types() - whole_types],
             [*whole_types],
-            has_read.time_ns,
-            tuple(ranges),
-            tuple(refusals.items()),
-            not has_read.caller,
+            reads_time=has_read.time_ns,
+            ranges=tuple(ranges),
+            refusals=tuple(refusals.items()),
+            is_shared=not has_read.caller,
         )
 
     def _named_at_once(
@@ -135,21 +141,22 @@ class TrackedQueries:
         if not self._is_guarded(id):
             return None
         query = id, request.version, request.key, request.body, caller
-        # C cannot tell a guard's request for the time from a query's.
+        # C cannot tell a guard's request for the time from a query's, so Python runs the guard
+        # while the time is hidden from guards alone (access_verdicts.py).
         may_use_c = not self.executor.read_time.is_hidden_from_guards_only
         # The result is True for an admission, a refusal, or a false value if Python must decide.
-        in_c = may_use_c and self.executor.command_loop.admit_enclosed(*query)
-        if in_c is True:
+        verdict_in_c = may_use_c and self.executor.command_loop.admit_enclosed(*query)
+        if verdict_in_c is True:
             return None
-        return in_c or self.executor.check_query_access(id, request.key, caller)
+        return verdict_in_c or self.executor.check_query_access(id, request.key, caller)
 
     def _run_body(self, request: TrackQuery, caller: str) -> Answer:
         id = request.message_id
         if id == SYSTEM:
             return Status.OK, 0, b""
         query = id, request.version, request.key, request.body, caller
-        in_c = self.executor.command_loop.answer_admitted(*query)
-        return in_c or self.executor.run_query(*query, is_admitted=True)
+        answer_in_c = self.executor.command_loop.answer_admitted(*query)
+        return answer_in_c or self.executor.run_query(*query, is_admitted=True)
 
     def _outcome(self, request: TrackQuery, answer: Answer) -> Outcome:
         status, id, body = answer

@@ -3,6 +3,10 @@
 A *will* is a command that runs when a page has disconnected. Its *owner* is that page, or its user.
 A will is *admitted* if its guard has accepted the user in advance, so that it still runs after the
 user has lost access. A *receipt* is the stored reply for an idempotency key.
+
+A request's `stamp` says which build the web server has relied on, so that a method which a release
+has since withdrawn from the web is refused (withdrawn_methods.py). `state.clock_ns` is log time
+without the periods in which no request could be served, so an outage expires no receipt or will.
 """
 
 from attrs import define, evolve
@@ -57,9 +61,11 @@ class WebRequests:
         receipt unless no handler has seen the command. The *fingerprint* identifies the request, so
         that a key which is used again for another request is refused."""
         state, receipts, clock_ns = self.state, self.state.receipts, self.state.clock_ns
-        caller = (
-            GUEST + request.guest.hex() if request.guest else self.executor.context.caller or ""
-        )
+        # The number of receipts is limited for each caller, and a guest counts by its id.
+        if request.guest:
+            caller = GUEST + request.guest.hex()
+        else:
+            caller = self.executor.context.caller or ""
         receipts.expire(clock_ns)
         receipt = receipts.by_key.get(request.key)
         if receipt is not None and receipt.fingerprint != request.fingerprint:
@@ -69,8 +75,9 @@ class WebRequests:
         # Older web servers use the key as the id of a session with one request.
         session = state.sessions.find(request.key)
         if session is not None and session.replies and self._is_own(session, caller):
-            length, _, id, *_, status, version = REPLY.unpack_from(session.replies[0])
-            return Outcome(status, id, version, session.replies[0][REPLY.size : length])
+            slot = session.replies[0]  # The stored reply: a REPLY header, and then the body.
+            length, _, id, *_, status, version = REPLY.unpack_from(slot)
+            return Outcome(status, id, version, slot[REPLY.size : length])
         if not receipts.has_room(caller, request.keys_max):
             return Outcome(requests.NO_KEYS_LEFT, 0, 0, b"")
         command = request.command
@@ -95,7 +102,8 @@ class WebRequests:
         return not rules.key_sessions_owned or session.caller.decode() == caller
 
     def set_will(self, request: requests.SetWill) -> Done:
-        """Add or cancel a will."""
+        """Add or cancel a will. It runs after `request.grace_ns`, unless `keep_present` postpones
+        it. With `request.former_owner`, the will moves from that owner to the new one."""
         state = self.state
         if request.cancel:
             state.wills.cancel(request.owner, request.command)
@@ -103,14 +111,17 @@ class WebRequests:
             raise Rejected(WITHDRAWN.decode())
         else:
             caller, deadline_ns = self.executor.context.caller, state.clock_ns + request.grace_ns
-            will = request.owner, caller or "", request.command, deadline_ns
-            state.wills.add(*will, is_admitted=self._is_admitted(request, caller))
+            is_admitted = self._is_admitted(request, caller)
+            state.wills.add(
+                request.owner, caller or "", request.command, deadline_ns, is_admitted=is_admitted
+            )
             if request.former_owner:
                 state.wills.cancel(request.former_owner, request.command)
         return Done(True)
 
     def _is_admitted(self, request: requests.SetWill, caller: str | None) -> bool:
-        """Whether the will may pass its guard: its user has access now, or had it on this page."""
+        """Return whether a will is admitted: its user has access now, or had it on this page. Only
+        a will of a page's presence can be, if its method is guarded and marked `leaves=True`."""
         command, id = request.command, request.command.message_id
         if not (request.is_presence and id in self.executor.guarded and self._leaves(command)):
             return False
@@ -129,7 +140,7 @@ class WebRequests:
         return route is not None and route.method.leaves
 
     def keep_present(self, request: requests.KeepPresent) -> Done:
-        """Postpone the wills of connected callers."""
+        """Postpone the wills of connected callers. `request.owners` has their ids, end to end."""
         deadline_ns = self.state.clock_ns + request.grace_ns
         for at in range(0, len(request.owners), OWNER_BYTES):
             self.state.wills.postpone(request.owners[at : at + OWNER_BYTES], deadline_ns)
@@ -143,20 +154,22 @@ class WebRequests:
         # A *testator* is an owner with its wills. These have left `wills.by_owner`, but must still
         # lose their admissions if an earlier will deletes their actor.
         wills.running = [testator for testator in due if testator.admitted]
-        done: dict[Bequest, bool] = {}
+        # A *bequest* is a user with a command. This has those that have run in this entry, each
+        # with whether it ran as an admitted will.
+        ran_as_admitted: dict[Bequest, bool] = {}
         for testator in due:
             for number, command in enumerate(testator.commands):
                 # A later build may have removed the method's `leaves` mark.
                 is_admitted = testator.has_admitted(command) and self._leaves(command)
                 if rules.wills_wait_for_last_page and testator.caller:
-                    # A user's pages may all have the same will. Skip it if it has just run, or if
-                    # another page still has it. `done` says whether it ran as an admitted one.
+                    # A user's pages may all have the same will. Skip it if it has just run, unless
+                    # only this copy is admitted. Also skip it if another page still has it.
                     bequest = bequest_of(testator.caller, command)
-                    if bequest in done and (done[bequest] or not is_admitted):
+                    if bequest in ran_as_admitted and (ran_as_admitted[bequest] or not is_admitted):
                         continue
                     if wills.holds(bequest, is_admitted=is_admitted):
                         continue
-                    done[bequest] = is_admitted
+                    ran_as_admitted[bequest] = is_admitted
                 self.executor.begin(ordinal, command.message_id)
                 cause = OnBehalf(testator.caller, testator.owner, testator.deadline_ns, number)
                 self._run(command, cause, is_admitted=is_admitted)
@@ -176,7 +189,8 @@ class WebRequests:
     # Queries
 
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
-        """What has changed since an index."""
+        """Return what has changed since an index. If the change log cannot tell, the answer names
+        every actor type. The replica only begins to record changes when a web server first asks."""
         state, log = self.state, self.executor.change_log
         status = build_checksum(state.build), bool(state.wills.by_owner), self._creations.last_index
         usage = self._usage() if request.with_usage else None
@@ -194,6 +208,7 @@ class WebRequests:
         return requests.Changes(actors, [*batch.actor_types], *status, entries, usage)
 
     def _usage(self) -> requests.SharedUsage:
+        """Return how much is used of each limit that all users share, in percent."""
         state, jobs = self.state, self.state.jobs
         limits = self.executor.context._limits  # pyright: ignore[reportPrivateUsage]
         return requests.SharedUsage(
@@ -220,7 +235,8 @@ class WebRequests:
         return requests.Existence(request.key in self.state.actors.get(request.actor_type, ()))
 
     def find_keys(self, request: requests.FindKeys) -> requests.UsedKeys:
-        """Which of the keys `run_once` would answer from a stored reply."""
+        """Say which of the keys `run_once` would answer from a stored reply. `request.keys` has
+        their digests, end to end."""
         receipts, sessions, keys = self.state.receipts.by_key, self.state.sessions, request.keys
         starts = range(0, len(keys) - DIGEST_BYTES + 1, DIGEST_BYTES)
         digests = (keys[at : at + DIGEST_BYTES] for at in starts)
