@@ -8,6 +8,11 @@ until their exporter has read them.
 The committer runs when the outcome is settled, and nothing that it does can be rolled back. Outputs
 take effect in the order in which they were made. execution.c does the same for plain events and
 timers.
+
+An *owner* is an actor, named by (actor type, key). An execution's *position* is (log index, ordinal
+in the entry), and an event adds its number within the execution. The *rules* are the flags of the
+active cluster version. An old log must replay as it first ran, so a step behind `self._rules.x` is
+left out under the versions from before that step existed.
 """
 
 import sys
@@ -68,11 +73,12 @@ class Committer:
     def commit(self, outputs: list[Output]) -> None:
         """Emit the events and posts of a command that has succeeded, and set its timers."""
         state, witness = self._state, self._observers.witness
-        if type(witness) is not Witness:
+        if type(witness) is not Witness:  # A subclass belongs to a tool that takes notes.
             witness.committing(self._context.position, outputs)
         number = 0  # Numbers the command's events and posts, from 1.
         for output in outputs:
             if type(output) is Timer:
+                # The command may have deleted the timer's actor since it set the timer.
                 if output.key in state.actors[output.actor_type]:
                     state.timers.restore(output)
             elif type(output) is CancelTimer:
@@ -107,10 +113,13 @@ class Committer:
             lifetimes.apply(state, change, self._context.position)
         if change.begins:
             return
+        # The actor was deleted. Web servers remember which actors exist, so they have to learn of
+        # it.
         owner = change.actor_type, change.key
         context = self._context
         assert isinstance(context, TransactionContext), "no other context deletes actors"
         context._creations.deletions.append((state.index, owner))  # pyright: ignore[reportPrivateUsage]
+        # Timers, results and effects that are kept for an operator note that their actor is gone.
         has_dropped = state.timers.dropped or state.timers.dropped_timers or state.timers.given_up
         if has_dropped and self._rules.dropped_orphans_refused:
             state.timers.orphan_dropped(owner)
@@ -118,6 +127,8 @@ class Committer:
             lifetimes.orphan_jobs(self._app, state, owner)
         if (state.jobs.running or state.jobs.ended) and self._rules.lost_work_noticed:
             state.jobs.note_deletion(owner)
+        # A *will* is a command that runs when a user's presence ends. If this actor's guard has
+        # admitted one, that must not count for the next actor with the same key.
         may_have_wills = change.key in state.wills.admitted_by_key or state.wills.running
         if may_have_wills and self._rules.admissions_end_with_actor:
             lifetimes.end_admissions(self._app, state, owner)
@@ -128,8 +139,9 @@ class Committer:
         state, name = self._state, hold_name(post.to)
         has_room = state.streams.has_room_for(name, with_reserve=self._rules.shared_limits_refused)
         if name not in state.streams.holds and has_room:
-            before = (*self._context.position, number - 1)
-            hold = Hold(before, before, renewed_ns=state.clock_ns)
+            # The hold begins just before this post, so that it keeps the post itself.
+            before_post = (*self._context.position, number - 1)
+            hold = Hold(before_post, before_post, renewed_ns=state.clock_ns)
             state.streams.holds[name] = hold.unlimited() if self._rules.owed_work_kept else hold
             state.streams.protect(state.events)
         stamp = (state.time_ns, *self._context.position, number)
@@ -147,6 +159,7 @@ class Committer:
     ) -> None:
         """Add an event to the entry's outputs and to the retained events. The audience is appended
         to the body, and its length is packed into the upper bits of the version."""
+        # Under rules that do not check events as they are emitted, strict mode does so here.
         if self._is_watched and id != POST and not self._rules.outgoing_values_checked:
             strict_mode.check_decodes(self._app, id, body)
         position = (*self._context.position, number)
@@ -156,17 +169,20 @@ class Committer:
         _native.put_event(self._slots, kept, position, actor_type, key, id, version, time_ns, body)
 
     def park(self, timer: Timer, failure: Failure | None) -> None:
-        """Keep a timer or an effect whose method has failed or rejected it, for a retry."""
+        """Keep a timer or an effect whose method has failed or rejected it, for a retry. Without a
+        failure, there is nothing to keep."""
+        if failure is None:
+            return
         timers = self._state.timers
-        if failure is not None and failure.code is Code.DROPPED:
+        if failure.code is Code.DROPPED:  # The method has raised `Rejected`.
             is_result = timer.message_id == EFFECT
             version = UNSET if is_result else self.versions.get(timer.message_id, 0)
             item = Dropped(timer, failure.replicated, version)
             timers.drop(item, self._rules)
-        elif failure is not None and timer.id in timers.schedules:
+        elif timer.id in timers.schedules:  # One run of a schedule has failed.
             position = self._context.position
             timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)
-        elif failure is not None:
+        else:
             timers.park(timer, failure.replicated)
 
     def park_effect(self, timer: Timer, effect: PendingEffect, failure: Failure | None) -> None:

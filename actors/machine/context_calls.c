@@ -1,4 +1,5 @@
-/* Implements `send`, `ask` and `emit` of a handler's context, for the common case.
+/* Implements `send`, `ask` and `emit` of a handler's context, for the common case. A handler's *outputs* are its
+ * events, timers and the like, which wait for the commit.
  *
  * - `send` queues a message, which is delivered when the first handler has returned.
  * - `ask` runs another handler at once, behind a savepoint.
@@ -18,10 +19,18 @@
  * scalars, such as lists or records. An event's *audience* is the callers who may read it, and a public event has
  * none. In the functions that Python calls, `names` is the tuple of keywords, or NULL, and the keywords' values
  * follow the `count` positional `arguments`.
+ *
+ * A *route* is the handler for one class of message. A *savepoint* lets a nested call be rolled back by itself. A
+ * variable whose name begins with `new_` owns a reference.
+ *
+ * The file has four parts: helpers that the context's other C methods share, `send` and `ask`, events, and the
+ * functions that transaction_context.py calls back.
  */
 #include "guards.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
+
+/* Helpers for keys and outputs. transaction.h describes those that other files use. */
 
 PyObject *call_context_method(PyObject *context, const char *name, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
@@ -34,9 +43,12 @@ PyObject *call_context_method(PyObject *context, const char *name, PyObject *con
 PyObject *encode_in_python(struct transaction *self, PyObject *message, PyObject *id)
 {
     static PyObject *name;
-    PyObject *new_body = name || (name = PyUnicode_InternFromString("_encode_output"))
-                             ? PyObject_CallMethodObjArgs(self->context, name, message, id, NULL)
-                             : NULL;
+    if (!name)
+        name = PyUnicode_InternFromString("_encode_output");
+    if (!name)
+        return NULL;
+    PyObject *new_body = PyObject_CallMethodObjArgs(self->context, name, message, id, NULL);
+    /* PyBytes_AsString raises unless the body is bytes. */
     if (new_body && !PyBytes_AsString(new_body))
         Py_CLEAR(new_body);
     return new_body;
@@ -72,7 +84,9 @@ PyObject *encode_key(const struct transaction *self, const struct actors *actors
         new_bytes = Py_NewRef(key);
     } else { /* a UUID */
         static PyObject *name;
-        new_bytes = name || (name = PyUnicode_InternFromString("bytes")) ? PyObject_GetAttr(key, name) : NULL;
+        if (!name)
+            name = PyUnicode_InternFromString("bytes");
+        new_bytes = name ? PyObject_GetAttr(key, name) : NULL;
         if (new_bytes && !PyBytes_CheckExact(new_bytes))
             Py_CLEAR(new_bytes);
     }
@@ -91,21 +105,24 @@ int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + c
 struct transaction *ready_for_output(PyObject *context)
 {
     struct transaction *self = active_log ? active_transaction() : NULL;
-    return self && self->context == context && self->current && !self->is_read_only && has_room(self) ? self : NULL;
+    if (!self || self->context != context)
+        return NULL;
+    int is_in_command = self->current && !self->is_read_only;
+    return is_in_command && has_room(self) ? self : NULL;
 }
 
 PyObject *make_output(const struct output_class *class, PyObject *const *new_values)
 {
     PyObject *new_output = PyType_GenericAlloc(class->type, 0);
-    int is_whole = 1;
+    int has_all_values = 1;
     for (size_t at = 0; at < class->count; at++) {
-        is_whole = is_whole && new_values[at];
+        has_all_values = has_all_values && new_values[at];
         if (new_output)
             *(PyObject **)((char *)new_output + class->offsets[at]) = new_values[at];
         else
             Py_XDECREF(new_values[at]);
     }
-    if (!is_whole)
+    if (!has_all_values)
         Py_CLEAR(new_output);
     return new_output;
 }
@@ -126,6 +143,8 @@ int find_output_fields(struct output_class *class, const char *const *fields)
     return 1;
 }
 
+/* `send` and `ask` */
+
 /* Copy a message that holds lists, records or other values that are not scalars, by encoding and decoding it. */
 static PyObject *copy_by_encoding(const struct transaction *self, const struct message_codec *codec, PyObject *message)
 {
@@ -142,25 +161,36 @@ static PyObject *copy_by_encoding(const struct transaction *self, const struct m
 static PyObject *copy_message(const struct transaction *self, const struct route *route, PyObject *message)
 {
     const struct message_codec *codec = route->codec;
-    if (codec && codec->has_forms)
+    if (!codec) {
+        PyErr_Clear();
+        return NULL;
+    }
+    if (codec->has_forms)
         return copy_by_encoding(self, codec, message);
+    /* The message is not encoded, so check that it could be, and estimate its size. */
     Py_ssize_t bytes = 1;
-    for (size_t at = 0; codec && at < codec->count; at++) {
+    for (size_t at = 0; at < codec->count; at++) {
         const struct codec_field *field = &codec->fields[at];
         PyObject *value = *field_address(message, field);
+        /* `kind` is the HOLDS_ bit of the value's type, or 0 if the field does not allow that type. */
         unsigned int kind = value ? kind_of(value) & field->holds : 0;
         Py_ssize_t length = kind == HOLDS_BYTES ? Py_SIZE(value) : 0;
-        int overflow = 0;
-        if (kind == HOLDS_INT)
+        int is_encodable = kind != 0;
+        if (kind == HOLDS_INT) {
+            int overflow = 0;
             PyLong_AsLongLongAndOverflow(value, &overflow);
-        if (!kind || overflow || (kind == HOLDS_STR && !PyUnicode_AsUTF8AndSize(value, &length))) {
+            is_encodable = !overflow;
+        } else if (kind == HOLDS_STR) {
+            is_encodable = PyUnicode_AsUTF8AndSize(value, &length) != NULL;
+        }
+        if (!is_encodable) {
             PyErr_Clear();
             return NULL;
         }
         /* an upper bound: no msgpack header or number has more than 9 bytes */
         bytes += (Py_ssize_t)field->name_bytes + 9 + length;
     }
-    PyObject *new_copy = codec && bytes <= self->message_bytes_max ? empty_message(codec->class, codec->type) : NULL;
+    PyObject *new_copy = bytes <= self->message_bytes_max ? empty_message(codec->class, codec->type) : NULL;
     for (size_t at = 0; new_copy && at < codec->count; at++)
         *field_address(new_copy, &codec->fields[at]) = Py_NewRef(*field_address(message, &codec->fields[at]));
     if (!new_copy)
@@ -173,21 +203,30 @@ static PyObject *copy_message(const struct transaction *self, const struct route
 static const struct route *prepare_call(struct transaction *self, PyObject *const *arguments, Py_ssize_t count,
                                         PyObject *names, PyObject **new_key, PyObject **new_message)
 {
-    const struct route *route = count == 2 && !names ? route_for(self, (PyObject *)Py_TYPE(arguments[1])) : NULL;
-    if (!route || !route->is_command || self->is_read_only || PyDict_Size(self->quarantined) ||
-        !(*new_key = encode_key(self, route->actors, arguments[0])))
+    if (count != 2 || names)
         return NULL;
-    if ((*new_message = copy_message(self, route, arguments[1]))) {
-        if (self->unsent_count)
-            note_sent(self, &arguments[1], 1);
-        if (!route->codec->has_forms) /* as in `emit` */
-            reuse_later(self, arguments[1]);
-        return route;
+    PyObject *key = arguments[0], *message = arguments[1];
+    const struct route *route = route_for(self, (PyObject *)Py_TYPE(message));
+    if (!route || !route->is_command || self->is_read_only || PyDict_Size(self->quarantined))
+        return NULL;
+    *new_key = encode_key(self, route->actors, key);
+    if (!*new_key)
+        return NULL;
+    *new_message = copy_message(self, route, message);
+    if (!*new_message) {
+        Py_DECREF(*new_key);
+        return NULL;
     }
-    Py_DECREF(*new_key);
-    return NULL;
+    /* A handler fails if it builds a message and never sends it, so take this one off the list of unsent messages. */
+    if (self->unsent_count)
+        note_sent(self, &message, 1);
+    /* The original's memory can serve for a later message. `emit` says why one with records is excluded. */
+    if (!route->codec->has_forms)
+        reuse_later(self, message);
+    return route;
 }
 
+/* Queue a send. Its depth is the number of sends that have led to it, which is limited so that chains end. */
 static PyObject *add_send(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
     struct visit *send = add_visit(&self->sends, route, key, message);
@@ -204,9 +243,8 @@ static PyObject *send_message(PyObject *context, PyObject *const *arguments, Py_
     PyObject *new_key, *new_message;
     if (!self)
         return NULL;
-    const struct route *route = self->send_depth < self->send_depth_max && has_room(self)
-                                    ? prepare_call(self, arguments, count, names, &new_key, &new_message)
-                                    : NULL;
+    int is_within_limits = self->send_depth < self->send_depth_max && has_room(self);
+    const struct route *route = is_within_limits ? prepare_call(self, arguments, count, names, &new_key, &new_message) : NULL;
     if (!route)
         return call_context_method(self->context, "_send", arguments, count, names);
     PyObject *new_none = add_send(self, route, new_key, new_message);
@@ -230,6 +268,7 @@ static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t c
     release_message_of(route->codec, new_message);
     if (!new_reply || !route->is_boxed)
         return new_reply;
+    /* A *boxed* reply is a message that wraps the method's plain return value. */
     PyObject *new_value = PyObject_GetAttrString(new_reply, "value");
     release_message(new_reply);
     return new_value;
@@ -237,7 +276,8 @@ static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t c
 
 /* Events */
 
-/* Turn a buffered event into an `Emit` of context.py. */
+/* Turn a buffered event into an `Emit` of context.py: (actor type, key, message id, body). In the buffer, an event is
+ * its header, its actor's key and its body, one after the other. */
 static PyObject *event_tuple(const struct buffered_output *event)
 {
     const char *key = (const char *)(event + 1);
@@ -245,6 +285,8 @@ static PyObject *event_tuple(const struct buffered_output *event)
                          (Py_ssize_t)(event->length - sizeof *event - event->key_length));
 }
 
+/* Turn the buffered outputs into Python objects, and move them to the front of `outputs`. The buffer is emptied even
+ * after an error. */
 int unbuffer_outputs(struct transaction *self)
 {
     if (!self->buffered.count)
@@ -252,9 +294,10 @@ int unbuffer_outputs(struct transaction *self)
     PyObject *new_outputs = PyList_New((Py_ssize_t)self->buffered.count);
     for (Py_ssize_t at = 0; self->buffered.count; at++, fifo_drop_first(&self->buffered)) {
         const struct buffered_output *output = first_buffered(self);
-        PyObject *new_output = !new_outputs                   ? NULL
-                               : output->kind == BUFFERED_EVENT ? event_tuple(output)
-                                                                : unbuffered_timer(self, (const struct buffered_timer *)output);
+        if (!new_outputs)
+            continue;
+        PyObject *new_output = output->kind == BUFFERED_EVENT ? event_tuple(output)
+                                                              : unbuffered_timer(self, (const struct buffered_timer *)output);
         if (!new_output || PyList_SetItem(new_outputs, at, new_output) < 0)
             Py_CLEAR(new_outputs);
     }
@@ -302,14 +345,14 @@ static struct {
     size_t event_at, audience_at;
 } emit_to;
 
-static PyObject **part_of(PyObject *output, size_t offset) { return (PyObject **)((char *)output + offset); }
+static PyObject **slot_at(PyObject *output, size_t offset) { return (PyObject **)((char *)output + offset); }
 
 PyObject *event_in(PyObject *output, PyObject **audience)
 {
     *audience = NULL;
     if (Py_TYPE(output) == emit_to.type) {
-        *audience = *part_of(output, emit_to.audience_at);
-        output = *audience ? *part_of(output, emit_to.event_at) : NULL;
+        *audience = *slot_at(output, emit_to.audience_at);
+        output = *audience ? *slot_at(output, emit_to.event_at) : NULL;
     }
     return output && PyTuple_CheckExact(output) ? output : NULL;
 }
@@ -343,14 +386,15 @@ static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
             PyErr_Clear();
             return 0;
         }
-        /* an empty name is left out, as None is */
-        count += callers[count].length > 0;
+        if (callers[count].length > 0) /* an empty name is left out, as None is */
+            count++;
     }
     if (count > 1)
         qsort(callers, count, sizeof *callers, compare_callers);
     text[length++] = SEPARATOR;
     for (size_t at = 0; at < count; at++) {
-        if (at && !compare_callers(&callers[at - 1], &callers[at]))
+        int is_duplicate = at > 0 && compare_callers(&callers[at - 1], &callers[at]) == 0;
+        if (is_duplicate)
             continue;
         if ((size_t)callers[at].length >= CODEC_TEXT_BYTES - length)
             return 0;
@@ -361,8 +405,8 @@ static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
     return length;
 }
 
-/* Encode the running actor's owner as an audience that its class has named. Returns the length, or
- * 0 to leave it to Python. */
+/* Encode the running actor's *owner*, the caller whose name is the actor's key, as an audience that its class has
+ * named. Returns the length, or 0 to leave it to Python. */
 static size_t encode_owner(struct transaction *self, uint8_t text[CODEC_TEXT_BYTES])
 {
     char buffer[OWNER_NAME_BYTES];
@@ -401,8 +445,8 @@ static PyObject *event_output(struct transaction *self, PyObject *id, const stru
         Py_DECREF(new_event);
         return NULL;
     }
-    *part_of(new_output, emit_to.event_at) = new_event;
-    if (!(*part_of(new_output, emit_to.audience_at) = bytes_from(audience, audience_length)))
+    *slot_at(new_output, emit_to.event_at) = new_event;
+    if (!(*slot_at(new_output, emit_to.audience_at) = bytes_from(audience, audience_length)))
         Py_CLEAR(new_output);
     return new_output;
 }
@@ -418,6 +462,7 @@ static PyObject *emit_to_listed(struct transaction *self, PyObject *id, const st
     return PyObject_CallMethod(self->context, "_emit_to", "O(OOOy#)O", message, self->current->id, key, id, body, length, Py_None);
 }
 
+/* Emit an event that Python has to encode. A private one is then left to Python too. */
 static PyObject *emit_without_codec(struct transaction *self, PyObject *id, PyObject *message, PyObject *to)
 {
     const struct actors *actors = self->current;
@@ -435,15 +480,15 @@ static PyObject *emit_without_codec(struct transaction *self, PyObject *id, PyOb
 
 /* Return whether the only keyword is `to`, with a value that may be a list of callers. None and the class
  * `UsualAudience` are left to Python. */
-static int is_addressed(PyObject *names, PyObject *value)
+static int names_audience(PyObject *names, PyObject *value)
 {
-    return Py_SIZE(names) == 1 && !PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "to") && value != Py_None &&
-           !PyType_Check(value);
+    int is_only_to = Py_SIZE(names) == 1 && PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "to") == 0;
+    return is_only_to && value != Py_None && !PyType_Check(value);
 }
 
 /* Implement `Context.emit`.
  *
- * The routes, in order:
+ * The cases, in order:
  *
  * 1. An unusual call, or a class that the actor may not emit, goes to Python's `_emit`.
  * 2. A class without a codec is encoded by Python (`emit_without_codec`).
@@ -457,18 +502,22 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
     struct transaction *self = active_transaction();
     if (!self)
         return NULL;
-    int is_common = count == 1 && self->current && !self->is_read_only && has_room(self) && (!names || is_addressed(names, arguments[1]));
+    int may_emit = self->current && !self->is_read_only && has_room(self);
+    int is_common = count == 1 && may_emit && (!names || names_audience(names, arguments[1]));
     PyObject *id_and_codec = is_common ? look_up_class(self, self->current->emits, (PyObject *)Py_TYPE(arguments[0])) : NULL;
     if (!id_and_codec)
         return call_context_method(self->context, "_emit", arguments, count, names);
+    PyObject *message = arguments[0];
+    PyObject *to = names ? arguments[1] : Py_None;
     PyObject *id = PyTuple_GetItem(id_and_codec, 0);
     const struct message_codec *codec = (struct message_codec *)PyTuple_GetItem(id_and_codec, 1);
     if ((PyObject *)codec == Py_None)
-        return emit_without_codec(self, id, arguments[0], names ? arguments[1] : Py_None);
+        return emit_without_codec(self, id, message, to);
     if (!names && self->current->has_audience && !self->current->emits_to_owner)
-        return emit_to_listed(self, id, codec, arguments[0]);
-    if (names || self->current->has_audience || Py_SIZE(self->outputs)) {
-        PyObject *new_output = event_output(self, id, codec, arguments[0], names ? arguments[1] : Py_None);
+        return emit_to_listed(self, id, codec, message);
+    int is_private = names || self->current->has_audience;
+    if (is_private || Py_SIZE(self->outputs)) {
+        PyObject *new_output = event_output(self, id, codec, message, to);
         if (!new_output)
             return PyErr_Occurred() ? NULL : call_context_method(self->context, "_emit", arguments, count, names);
         int done = PyList_Append(self->outputs, new_output) == 0;
@@ -476,15 +525,16 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
         if (!done)
             return NULL;
     } else {
-        const struct buffered_output *event = encode_event(self, id, codec, arguments[0]);
+        const struct buffered_output *event = encode_event(self, id, codec, message);
         if (!event)
             return call_context_method(self->context, "_emit", arguments, count, names);
         fifo_grow(&self->buffered, slot_padded(event->length));
     }
-    /* A message with records is not kept for reuse, since the commit would copy a record that has a second
-     * reference. */
+    /* Keep the message until the transaction ends, so that its memory can serve for a later one. A message with records
+     * is not kept: the handler may also have stored such a record, and the commit copies a stored record if anything
+     * else refers to it. */
     if (!codec->has_forms)
-        reuse_later(self, arguments[0]);
+        reuse_later(self, message);
     Py_RETURN_NONE;
 }
 
@@ -550,10 +600,9 @@ static PyObject *on_rollback(PyObject *module, PyObject *arguments)
     struct transaction *self = active_transaction();
     PyObject *function, *argument;
     int also_at_commit = 0;
-    return self && PyArg_ParseTuple(arguments, "OO|p", &function, &argument, &also_at_commit) &&
-                   log_callback(&self->log, function, argument, also_at_commit)
-               ? Py_NewRef(Py_None)
-               : NULL;
+    if (!self || !PyArg_ParseTuple(arguments, "OO|p", &function, &argument, &also_at_commit))
+        return NULL;
+    return log_callback(&self->log, function, argument, also_at_commit) ? Py_NewRef(Py_None) : NULL;
 }
 
 /* Add the C methods to the context's class. As methods of this exact class, the interpreter calls

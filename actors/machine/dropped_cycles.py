@@ -1,9 +1,14 @@
 """Frees the cycles that graphs have dropped after the garbage collector had stopped watching them.
 
-A *graph* is an actor that holds undeclared or shared objects. A search for dropped cycles visits
-all graphs, in slices (undeclared/ownership/unreachable.c). So the search waits until the graphs
-have doubled, or until a replica's memory calls for it (runtime/logic/cycle_pacing.py). Objects
-without cycles are freed at once, and never count.
+CPython's collector does not watch the older objects of the state. An object that a command drops is
+still freed at once by its reference count, unless it is part of a cycle. This file finds those
+cycles, by a search that marks all objects that actors lead to, and then sweeps up the others
+(undeclared/ownership/unreachable.c). The search runs in short *slices* between entries.
+
+Only a *graph* can hold a cycle. That is an actor with objects that have no declared type, or that
+are shared, and it *owns* those objects. A search visits all graphs, which is expensive. So it waits
+until the number of owned objects has doubled, or until a replica's memory calls for it
+(runtime/logic/cycle_pacing.py).
 """
 
 import sys
@@ -48,8 +53,8 @@ class DroppedCycles:
         self.due_at = max(self.due_at, 2 * _native.count_owned())
 
     def search_if_due(self, *, holds_copy: bool = False) -> None:
-        """Search for dropped cycles if the state has grown enough. A release's copy of the state
-        does not count as growth."""
+        """Search for dropped cycles if the state has grown enough. `holds_copy` says that a release
+        is preparing a copy of the state, which does not count as growth."""
         due_at = 2 * self.due_at if holds_copy else self.due_at
         if not self.is_searching and _native.count_owned() >= due_at:
             self.search()
@@ -80,6 +85,8 @@ class DroppedCycles:
         """Mark every object that an actor leads to, and yield after each slice."""
         _native.begin_search()
         for id in list(self.current_machine().state.actors):
+            # `mark_actors` goes backward through the type's Table, and returns where it has
+            # stopped.
             end = sys.maxsize
             while end:
                 end = _native.mark_actors(self._actors_of(id), end, self._steps)

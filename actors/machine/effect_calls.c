@@ -12,23 +12,28 @@
  *
  * Step 1 begins at `start_effect`. Steps 2 and 3 begin at `run_worker_request`, which goes on to `lease` or
  * `finish`. The *key* of an effect is the string that identifies it, and is not the key of its actor (TIMER_KEY).
+ *
+ * The special timer has the message id EFFECT. While the effect waits for a worker, its *phase* is `ready`, and a new
+ * effect's deadline is the time at which it is given up. During a lease, the phase is `running`. The state's
+ * `EffectIndex` finds an effect's timer by the effect's key, and has to be told of each change. A *codec* encodes and
+ * decodes one class of message in C.
  */
 #include "command_loop.h"
 #include "timer_table.h"
 #include "tracked.h"
 
-/* BODY_BYTES limits the effects and results that C handles, and is too small for any warning. ENVELOPE_BYTES is the
- * most that a new `PendingEffect` adds to its effect. */
+/* BODY_BYTES limits the effects and results that C handles. It is below the size at which Python warns of a large
+ * message. ENVELOPE_BYTES is the most that a new `PendingEffect` adds to the size of its effect. */
 enum { BODY_BYTES = 4096, ENVELOPE_BYTES = 256, PENDING_BYTES = BODY_BYTES + ENVELOPE_BYTES };
 
 /* The fields of a `PendingEffect`, and then the other names that this file uses. */
 enum { KEY, MESSAGE_ID, VERSION, BODY, STARTED_NS, GIVE_UP_NS, PHASE, ATTEMPTS, LAST_ERROR, OUTCOME, PENDING_FIELDS,
        IS_ALONE = PENDING_FIELDS, VALUE, KEY_OF_EFFECT, NOTE_ACTOR, END_RESULT, ADD, REMOVE, GIVEN_UP,
        FORGET_GIVEN_UP, REMOVE_READY, NAMES };
-static const char *strings[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase",
-                                     "attempts", "last_error", "outcome", "is_alone", "value", "_key_of_effect",
-                                     "note_actor", "end_result", "add", "remove", "given_up", "forget_given_up",
-                                     "remove_ready"};
+static const char *name_texts[NAMES] = {"key", "message_id", "version", "body", "started_ns", "give_up_ns", "phase",
+                                        "attempts", "last_error", "outcome", "is_alone", "value", "_key_of_effect",
+                                        "note_actor", "end_result", "add", "remove", "given_up", "forget_given_up",
+                                        "remove_ready"};
 static PyObject *names[NAMES];
 
 /* One class of effects, as one actor type starts it. */
@@ -102,10 +107,19 @@ static int add_effect_output(struct transaction *self, PyObject *pending)
     if (!write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1))
         return 0;
     PyObject *no_schedule = Py_None, *unset = ((struct timer_table *)self->timers.by_id)->unset;
-    PyObject *new_values[] = {PyLong_FromLongLong(id), Py_NewRef(field_of(pending, GIVE_UP_NS)),
-                              Py_NewRef(self->current->id), Py_NewRef(*context_slot(self, self->key_at)),
-                              PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(no_schedule),
-                              Py_NewRef(pending), Py_NewRef(unset), Py_NewRef(unset)};
+    /* The fields of a `SetTimer` (context.py). */
+    PyObject *new_values[] = {
+        PyLong_FromLongLong(id),
+        Py_NewRef(field_of(pending, GIVE_UP_NS)),     /* the deadline */
+        Py_NewRef(self->current->id),                 /* the actor's type */
+        Py_NewRef(*context_slot(self, self->key_at)), /* the actor's key */
+        PyLong_FromLong(EFFECT),                      /* the message id */
+        bytes_from(body, length),
+        Py_NewRef(no_schedule),
+        Py_NewRef(pending),                           /* the decoded body */
+        Py_NewRef(unset),                             /* the cause */
+        Py_NewRef(unset),                             /* the tick */
+    };
     return add_output(self, &self->timers.setting, new_values);
 }
 
@@ -116,8 +130,10 @@ static PyObject *start_simple(struct transaction *self, const struct simple_effe
 {
     int64_t now_ns = read_counter(self->context, self->timers.time_at);
     int64_t give_up_ns = simple->patience_ns < 0 ? INT64_MAX : later_by(now_ns, simple->patience_ns);
-    if (now_ns < 0 || give_up_ns < 0 || next_timer_id(self) < 0 ||
-        count_timers(self->timers.by_id) >= self->timers.timers_max)
+    /* A negative number is one that C cannot represent. */
+    if (now_ns < 0 || give_up_ns < 0 || next_timer_id(self) < 0)
+        return NULL;
+    if (count_timers(self->timers.by_id) >= self->timers.timers_max)
         return NULL;
     uint8_t body[BODY_BYTES];
     size_t length = codec_encode_within(simple->route->codec, effect, body, sizeof body, self->output_integers);
@@ -148,11 +164,17 @@ static PyObject *start_simple(struct transaction *self, const struct simple_effe
 
 PyObject *start_effect(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
+    /* C takes `start(effect)` and `start(effect, key=name)`. */
     int is_named = keywords && Py_SIZE(keywords) == 1 && PyTuple_GetItem(keywords, 0) == names[KEY];
-    struct transaction *self = count == 1 && (!keywords || is_named) ? ready_for_output(context) : NULL;
+    int has_usual_arguments = count == 1 && (!keywords || is_named);
+    struct transaction *self = has_usual_arguments ? ready_for_output(context) : NULL;
     const struct simple_effect *simple = self ? startable(self, Py_TYPE(arguments[0])) : NULL;
-    PyObject *new_key = simple ? start_simple(self, simple, arguments[0], is_named ? arguments[1] : Py_None) : NULL;
-    return new_key || PyErr_Occurred() ? new_key : call_context_method(context, "_start", arguments, count, keywords);
+    PyObject *new_key = NULL;
+    if (simple)
+        new_key = start_simple(self, simple, arguments[0], is_named ? arguments[1] : Py_None);
+    if (new_key || PyErr_Occurred())
+        return new_key;
+    return call_context_method(context, "_start", arguments, count, keywords);
 }
 
 /* A worker's requests */
@@ -172,12 +194,14 @@ static struct timer_table *timers_of(const struct step *step)
     return (struct timer_table *)step->transaction->timers.by_id;
 }
 
-static PyObject *of_timer(const struct step *step, int field)
+/* Return a field of the effect's `Timer`, borrowed. */
+static PyObject *timer_value(const struct step *step, int field)
 {
     return timer_field(timers_of(step), step->new_timer, field);
 }
 
-static PyObject *of_pending(const struct step *step, int field)
+/* Return a field of the effect's `PendingEffect`, borrowed. */
+static PyObject *pending_value(const struct step *step, int field)
 {
     size_t offset = step->transaction->effects.pending_class.offsets[field];
     return *(PyObject **)((char *)step->new_pending + offset);
@@ -188,9 +212,9 @@ static PyObject *of_pending(const struct step *step, int field)
 static const struct simple_effect *class_of_pending(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
-    int64_t actor_type = natural_number(of_timer(step, TIMER_ACTOR_TYPE));
-    int64_t id = natural_number(of_pending(step, MESSAGE_ID));
-    int64_t version = natural_number(of_pending(step, VERSION));
+    int64_t actor_type = natural_number(timer_value(step, TIMER_ACTOR_TYPE));
+    int64_t id = natural_number(pending_value(step, MESSAGE_ID));
+    int64_t version = natural_number(pending_value(step, VERSION));
     for (const struct simple_effect *simple = effects->simple; simple < effects->simple + effects->simple_count;
          simple++)
         if (simple->id == id && simple->actor_type == actor_type && simple->version == version)
@@ -202,27 +226,37 @@ static const struct simple_effect *class_of_pending(const struct step *step)
 static int read_step(struct step *step, const struct message_codec *request_codec)
 {
     const struct transaction *transaction = step->transaction;
-    if (!(step->new_request = codec_decode(request_codec, step->execution->body, step->execution->body_bytes)))
+    step->new_request = codec_decode(request_codec, step->execution->body, step->execution->body_bytes);
+    if (!step->new_request)
         return 0;
-    PyObject *new_id = table_value(transaction->effects.by_key, field_of(step->new_request, KEY));
-    if (new_id && !PyDict_Contains(transaction->timers.parked, new_id))
-        step->new_timer = PyObject_GetItem(transaction->timers.by_id, new_id);
-    Py_XDECREF(new_id);
-    return step->new_timer &&
-           (step->new_pending = decode_bytes(transaction->effects.pending, of_timer(step, TIMER_BODY))) &&
-           (step->simple = class_of_pending(step)) &&
-           (step->new_message = decode_bytes(step->simple->route->codec, of_pending(step, BODY)));
+    /* A *parked* effect waits for an operator, and is left to Python. */
+    PyObject *new_timer_id = table_value(transaction->effects.by_key, field_of(step->new_request, KEY));
+    if (new_timer_id && !PyDict_Contains(transaction->timers.parked, new_timer_id))
+        step->new_timer = PyObject_GetItem(transaction->timers.by_id, new_timer_id);
+    Py_XDECREF(new_timer_id);
+    if (!step->new_timer)
+        return 0;
+    step->new_pending = decode_bytes(transaction->effects.pending, timer_value(step, TIMER_BODY));
+    if (!step->new_pending)
+        return 0;
+    step->simple = class_of_pending(step);
+    if (!step->simple)
+        return 0;
+    step->new_message = decode_bytes(step->simple->route->codec, pending_value(step, BODY));
+    return step->new_message != NULL;
 }
 
 /* Begin a step, which from here on cannot be left to Python any more. `message_id` is what
  * operators see running. */
 static int begin_step(const struct step *step, uint16_t message_id)
 {
+    /* The three words of the position are the entry's index, the command's ordinal in it, and the message id. */
     uint64_t *position = step->loop->position.buf;
     position[1] = step->execution->ordinal;
     position[2] = message_id;
     step->loop->ran_system_request = 1;
-    PyObject *key = of_timer(step, TIMER_KEY);
+    /* The request does not name the actor, so record which one is to blame if replicas diverge here. */
+    PyObject *key = timer_value(step, TIMER_KEY);
     return has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[NOTE_ACTOR], step->simple->declared,
                                                     key, NULL));
 }
@@ -248,29 +282,30 @@ static int is_up_to_date(const struct step *step)
 {
     uint8_t body[BODY_BYTES];
     size_t length = codec_encode_within(step->simple->route->codec, step->new_message, body, sizeof body, AS_GIVEN);
-    PyObject *stored = of_pending(step, BODY);
+    PyObject *stored = pending_value(step, BODY);
     return (Py_ssize_t)length == Py_SIZE(stored) && memcmp(body, PyBytes_AsString(stored), length) == 0;
 }
 
 /* Tell the `EffectIndex` that the effect has been leased. */
-static int index_lease(const struct step *step)
+static int note_lease_in_index(const struct step *step)
 {
     PyObject *index = step->transaction->effects.index, *pending = step->new_pending;
-    if (natural_number(of_pending(step, ATTEMPTS)) == 1)
+    if (natural_number(pending_value(step, ATTEMPTS)) == 1)
         return has_succeeded(PyObject_CallMethodObjArgs(index, names[REMOVE_READY], pending, NULL));
-    return has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], of_timer(step, TIMER_ID), pending, NULL));
+    return has_succeeded(PyObject_CallMethodObjArgs(index, names[ADD], timer_value(step, TIMER_ID), pending, NULL));
 }
 
 /* Store the changed `PendingEffect` with a new deadline, as `Effects._keep` does. */
 static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8_t *body, size_t length)
 {
-    PyObject *id = of_timer(step, TIMER_ID);
+    PyObject *id = timer_value(step, TIMER_ID);
+    /* The new `Timer` has the id and the actor of the one that it replaces. */
     PyObject *new_values[] = {Py_NewRef(id), PyLong_FromLongLong(deadline_ns),
-                              Py_NewRef(of_timer(step, TIMER_ACTOR_TYPE)), Py_NewRef(of_timer(step, TIMER_KEY)),
+                              Py_NewRef(timer_value(step, TIMER_ACTOR_TYPE)), Py_NewRef(timer_value(step, TIMER_KEY)),
                               PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(timers_of(step)->unset),
                               Py_NewRef(timers_of(step)->unset)};
     PyObject *new_timer = make_output(&step->transaction->timers.timer, new_values);
-    int done = new_timer && put_timer(timers_of(step), new_timer) && index_lease(step);
+    int done = new_timer && put_timer(timers_of(step), new_timer) && note_lease_in_index(step);
     Py_XDECREF(new_timer);
     return done;
 }
@@ -280,14 +315,16 @@ static int lease(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
     PyObject *pending = step->new_pending;
-    if (step->simple->lease_ns < 0 || PyDict_Contains(effects->limits, of_pending(step, MESSAGE_ID)))
+    /* `limits` has the classes of effects that have a pause, which Python has to check. */
+    if (step->simple->lease_ns < 0 || PyDict_Contains(effects->limits, pending_value(step, MESSAGE_ID)))
         return LEFT_TO_PYTHON;
     int64_t now_ns = step->execution->time_ns, deadline_ns = later_by(now_ns, step->simple->lease_ns);
     /* the effect waits for a worker, and it is not yet time to give it up */
-    int is_ready = of_pending(step, PHASE) == effects->ready && natural_number(of_pending(step, GIVE_UP_NS)) > now_ns;
+    int is_ready = pending_value(step, PHASE) == effects->ready && natural_number(pending_value(step, GIVE_UP_NS)) > now_ns;
+    /* Python also takes the request of a worker that says it runs nothing else (IS_ALONE). */
     if (!is_ready || field_of(step->new_request, IS_ALONE) != Py_False || deadline_ns < 0 || !is_up_to_date(step))
         return LEFT_TO_PYTHON;
-    PyObject *new_attempts = PyLong_FromLongLong(natural_number(of_pending(step, ATTEMPTS)) + 1);
+    PyObject *new_attempts = PyLong_FromLongLong(natural_number(pending_value(step, ATTEMPTS)) + 1);
     int is_running = new_attempts && PyObject_SetAttr(pending, names[ATTEMPTS], new_attempts) == 0 &&
                      PyObject_SetAttr(pending, names[PHASE], effects->running) == 0;
     Py_XDECREF(new_attempts);
@@ -308,9 +345,9 @@ static PyObject *decode_result(const struct simple_effect *simple, PyObject *out
     /* the message id 0 stands for a result of None */
     if (natural_number(id) == 0)
         return simple->may_return_none && !Py_SIZE(body) ? Py_NewRef(Py_None) : NULL;
-    PyObject *new_name = PyTuple_Pack(2, id, field_of(outcome, VERSION));
-    PyObject *codec = new_name ? PyDict_GetItemWithError(simple->result_codecs, new_name) : NULL;
-    Py_XDECREF(new_name);
+    PyObject *new_id_and_version = PyTuple_Pack(2, id, field_of(outcome, VERSION));
+    PyObject *codec = new_id_and_version ? PyDict_GetItemWithError(simple->result_codecs, new_id_and_version) : NULL;
+    Py_XDECREF(new_id_and_version);
     PyObject *new_result =
         codec && Py_SIZE(body) <= BODY_BYTES ? decode_bytes((struct message_codec *)codec, body) : NULL;
     if (!new_result || !simple->is_boxed)
@@ -320,11 +357,11 @@ static PyObject *decode_result(const struct simple_effect *simple, PyObject *out
     return new_value;
 }
 
-/* Run the @on_result method, and commit it or have Python keep the result. */
+/* Run the @on_result method in a transaction, and commit it. If the method fails, Python keeps the result for a retry. */
 static int transact(const struct step *step, PyObject *message_and_result)
 {
     struct transaction *transaction = step->transaction;
-    PyObject *new_error = prepare_without_reply(transaction, step->simple->route, of_timer(step, TIMER_KEY),
+    PyObject *new_error = prepare_without_reply(transaction, step->simple->route, timer_value(step, TIMER_KEY),
                                                 message_and_result);
     int done = 0;
     /* None: the method has succeeded. NULL: an exception is set. Anything else is the method's error. */
@@ -338,12 +375,13 @@ static int transact(const struct step *step, PyObject *message_and_result)
     return done;
 }
 
-/* Run the actor's method for a result, with the effect as its cause, as `Executor.run_result` does. */
+/* Run the actor's method for a result, as `Executor.run_result` does. Meanwhile the context's *cause*, which says why a
+ * handler runs, is the pair of the effect's key and the message id of its result. */
 static int run_result(const struct step *step, PyObject *result)
 {
     struct transaction *transaction = step->transaction;
     PyObject *new_result_id = PyObject_CallFunctionObjArgs(transaction->effects.id_of, Py_TYPE(result), NULL);
-    PyObject *new_cause = new_result_id ? PyTuple_Pack(2, of_pending(step, KEY), new_result_id) : NULL;
+    PyObject *new_cause = new_result_id ? PyTuple_Pack(2, pending_value(step, KEY), new_result_id) : NULL;
     PyObject *new_pair = new_cause ? PyTuple_Pack(2, step->new_message, result) : NULL;
     int done = new_pair != NULL;
     if (done) {
@@ -357,7 +395,8 @@ static int run_result(const struct step *step, PyObject *result)
     return done;
 }
 
-/* Drop the dead letter of an earlier effect with the same key, if there is one. Its work has been done after all. */
+/* An effect that was given up stays on record for an operator. Drop any such record with this effect's key, since its
+ * work has now been done after all. */
 static int forget_given_up(const struct step *step)
 {
     PyObject *timers = step->transaction->timers.all, *key = field_of(step->new_request, KEY);
@@ -369,16 +408,17 @@ static int forget_given_up(const struct step *step)
 static int finish(const struct step *step)
 {
     const struct effect_calls *effects = &step->transaction->effects;
-    PyObject *phase = of_pending(step, PHASE);
+    PyObject *phase = pending_value(step, PHASE);
     if ((phase != effects->running && phase != effects->ready) || PyDict_Size(step->transaction->quarantined))
         return LEFT_TO_PYTHON;
     PyObject *new_result = decode_result(step->simple, field_of(step->new_request, OUTCOME));
     if (!new_result)
         return LEFT_TO_PYTHON;
-    int done = begin_step(step, step->simple->id) && forget_given_up(step) &&
-               take_timer(step->transaction, find_timer(timers_of(step), of_timer(step, TIMER_ID))) &&
-               has_succeeded(PyObject_CallMethodObjArgs(effects->index, names[REMOVE], step->new_pending, NULL)) &&
-               run_result(step, new_result) && answer_step(step, effects->done, Py_True);
+    int done = begin_step(step, step->simple->id) && forget_given_up(step);
+    /* Remove the effect from the timers and from the index before its method runs. */
+    done = done && take_timer(step->transaction, find_timer(timers_of(step), timer_value(step, TIMER_ID)));
+    done = done && has_succeeded(PyObject_CallMethodObjArgs(effects->index, names[REMOVE], step->new_pending, NULL));
+    done = done && run_result(step, new_result) && answer_step(step, effects->done, Py_True);
     Py_DECREF(new_result);
     return done;
 }
@@ -387,7 +427,9 @@ int run_worker_request(struct command_loop *self, const struct execution *execut
 {
     struct step step = {.loop = self, .transaction = (struct transaction *)self->transaction, .execution = execution};
     const struct effect_calls *effects = &step.transaction->effects;
-    int is_lease = execution->command->version == LEASE_EFFECT, done = LEFT_TO_PYTHON;
+    /* A system request has its own number in place of a version. */
+    int is_lease = execution->command->version == LEASE_EFFECT;
+    int done = LEFT_TO_PYTHON;
     if (read_step(&step, is_lease ? effects->lease_request : effects->finish_request))
         done = is_lease ? lease(&step) : finish(&step);
     Py_XDECREF(step.new_message);
@@ -397,7 +439,7 @@ int run_worker_request(struct command_loop *self, const struct execution *execut
     return PyErr_Occurred() ? 0 : done;
 }
 
-/* Construction */
+/* Construction, from the dicts that simple_effects.py makes */
 
 static int read_simple_effect(const struct transaction *self, PyObject *described, struct simple_effect *simple)
 {
@@ -421,7 +463,7 @@ int read_effect_calls(struct transaction *self, PyObject *described)
     static char *parameters[] = {"simple",  "index",         "by_key", "limits",         "id_of", "ready", "running",
                                  "pending", "lease_request", "lease",  "finish_request", "done",  NULL};
     for (int at = 0; at < NAMES; at++)
-        if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
+        if (!names[at] && !(names[at] = PyUnicode_InternFromString(name_texts[at])))
             return 0;
     struct effect_calls *effects = &self->effects;
     PyTypeObject *codec = message_codec_type;
@@ -438,8 +480,9 @@ int read_effect_calls(struct transaction *self, PyObject *described)
         if (!read_simple_effect(self, PyTuple_GetItem(all, effects->simple_count),
                                 &effects->simple[effects->simple_count]))
             return 0;
+    /* The first names are the fields of a `PendingEffect`. `find_output_fields` needs a NULL after them. */
     const char *fields[PENDING_FIELDS + 1] = {NULL};
-    memcpy(fields, strings, PENDING_FIELDS * sizeof *fields);
+    memcpy(fields, name_texts, PENDING_FIELDS * sizeof *fields);
     effects->pending_class.type = effects->pending->type;
     return find_output_fields(&effects->pending_class, fields);
 }

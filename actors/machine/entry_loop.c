@@ -6,6 +6,10 @@
  *
  * It does the same as `Machine.apply_entry`, and a test compares the two. It returns to Python after any entry that
  * leaves more to do, such as one with a failure, a new quarantine or a running job.
+ *
+ * The *source* stands for the process around the machine. Its `take` gets the next entry, and its `give` passes on an
+ * entry's outputs, which are its replies and events. With each entry, the source also learns the *deadline*: the log
+ * time at which the leader has to write a TIME entry, so that a timer fires or a session expires.
  */
 #include "command_loop.h"
 #include "entry_source.h"
@@ -18,11 +22,14 @@ static PyObject *names[NAMES];
 struct entry_loop {
     struct command_loop *commands;
     struct entry_source *source;
-    /* `kept` is a list that receives (index, outputs), and `is_done` a function; both may be None */
-    PyObject *machine, *state, *holds, *jobs, *skips, *kept, *is_done;
+    PyObject *machine, *state;
+    PyObject *holds, *jobs; /* dicts of the exporters' holds on events, and of the running jobs */
+    PyObject *skips;        /* the positions of the commands that an operator has had skipped, or None */
+    PyObject *kept;         /* a list that receives (index, outputs), or None */
+    PyObject *is_done;      /* a function that takes the state and may end the loop, or None */
     unsigned long long index; /* of the last applied entry */
     long long time_ns, jumps_ns; /* that entry's log time; log time minus the clock by which sessions expire */
-    int knows_deadline; /* whether the source's deadline follows from the sessions alone */
+    int may_reuse_deadline; /* whether the source's deadline follows from the sessions alone */
     int64_t expiry_ns;  /* if so, the expiry of a session that it was computed from */
 };
 
@@ -44,15 +51,21 @@ static int begin_entry(struct entry_loop *loop)
                      (unsigned long long)source->index, loop->index);
         return 0;
     }
-    PyObject *context = loop->commands->context, *new_index = PyLong_FromUnsignedLongLong(++loop->index);
-    PyObject *new_time = new_index ? PyLong_FromLongLong(loop->time_ns = source->time_ns) : NULL;
+    loop->index++;
+    PyObject *context = loop->commands->context;
+    PyObject *new_index = PyLong_FromUnsignedLongLong(loop->index);
+    PyObject *new_time = NULL;
+    if (new_index) {
+        loop->time_ns = source->time_ns;
+        new_time = PyLong_FromLongLong(loop->time_ns);
+    }
     int done = new_time && PyObject_SetAttr(loop->state, names[INDEX], new_index) == 0 &&
                PyObject_SetAttr(loop->state, names[TIME_NS], new_time) == 0 &&
                PyObject_SetAttr(context, names[CONTEXT_INDEX], new_index) == 0 &&
                PyObject_SetAttr(context, names[TIME_NS], new_time) == 0;
     Py_XDECREF(new_index);
     Py_XDECREF(new_time);
-    *(uint64_t *)loop->commands->position.buf = loop->index;
+    *(uint64_t *)loop->commands->position.buf = loop->index; /* the first of the words that say what is running */
     clear_outputs(loop->commands->slots);
     return done;
 }
@@ -62,7 +75,8 @@ static int begin_entry(struct entry_loop *loop)
 static int note_outputs(struct entry_loop *loop, const uint8_t *outputs, size_t bytes)
 {
     struct entry_source *source = loop->source;
-    PyObject *new_digest = PyLong_FromUnsignedLong(source->digest = source->crc32(source->digest, outputs, bytes));
+    source->digest = source->crc32(source->digest, outputs, bytes);
+    PyObject *new_digest = PyLong_FromUnsignedLong(source->digest);
     int done = new_digest && PyObject_SetAttr(loop->state, names[DIGEST], new_digest) == 0;
     Py_XDECREF(new_digest);
     if (!done || loop->kept == Py_None)
@@ -73,21 +87,25 @@ static int note_outputs(struct entry_loop *loop, const uint8_t *outputs, size_t 
     return done;
 }
 
-/* Tell the source when the machine next needs a TIME entry. Asking Python is slow, so the last answer is reused if
- * possible. Without timers, the deadline is the first expiry of a session, rounded up, and stays valid until that
- * expiry moves past it. */
+/* Tell the source when the machine next needs a TIME entry, or -1 for never.
+ *
+ * Asking Python is slow, so the last answer is reused if possible. Without timers, the deadline is the expiry of the
+ * oldest session, rounded up. Commands keep postponing that expiry, but the deadline stays the same until the expiry
+ * has moved past it. */
 static int find_deadline(struct entry_loop *loop)
 {
     struct sessions_object *sessions = loop->commands->sessions;
     const struct session *oldest = sessions_oldest(&sessions->table);
-    int is_of_sessions = oldest && !count_timers(loop->commands->timers);
+    int has_only_sessions = oldest && !count_timers(loop->commands->timers);
     int64_t expiry_ns = oldest ? session_expiry_ns(oldest, sessions->timeout_ns) : 0;
-    loop->knows_deadline &= !loop->commands->ran_system_request;
+    /* A system request may have changed anything else that has a deadline. */
+    if (loop->commands->ran_system_request)
+        loop->may_reuse_deadline = 0;
     loop->commands->ran_system_request = 0;
-    if (is_of_sessions && loop->knows_deadline && expiry_ns >= loop->expiry_ns &&
+    if (has_only_sessions && loop->may_reuse_deadline && expiry_ns >= loop->expiry_ns &&
         expiry_ns <= loop->source->deadline_ns - loop->jumps_ns)
         return 1;
-    loop->knows_deadline = is_of_sessions;
+    loop->may_reuse_deadline = has_only_sessions;
     loop->expiry_ns = expiry_ns;
     PyObject *new_deadline = PyObject_GetAttr(loop->machine, names[NEXT_DEADLINE_NS]);
     loop->source->deadline_ns = !new_deadline || new_deadline == Py_None ? -1 : PyLong_AsLongLong(new_deadline);
@@ -101,17 +119,17 @@ static int apply_entry(struct entry_loop *loop)
 {
     struct entry_source *source = loop->source;
     struct command_loop *commands = loop->commands;
-    Py_ssize_t quarantined = PyDict_Size(commands->quarantined);
+    Py_ssize_t quarantined_before = PyDict_Size(commands->quarantined);
     struct execution execution = {
         .index = source->index, .time_ns = source->time_ns, .clock_ns = source->time_ns - loop->jumps_ns};
     if (!begin_entry(loop) || !apply_commands(commands, &execution, source->body, source->body_bytes, loop->skips))
         return 0;
-    int has_dropped = 0;
+    int has_dropped_hold = 0;
     if (PyDict_Size(loop->holds)) {
         PyObject *new_answer = PyObject_CallMethodObjArgs(loop->machine, names[DROP_HOLDS], NULL);
         if (!new_answer)
             return 0;
-        has_dropped = new_answer == Py_True;
+        has_dropped_hold = new_answer == Py_True;
         Py_DECREF(new_answer);
     }
     size_t bytes = fifo_bytes(&commands->slots->run);
@@ -124,8 +142,9 @@ static int apply_entry(struct entry_loop *loop)
     if (!source->give(source, outputs, bytes))
         return 0;
     /* Each of these leaves work that only Python does. */
-    int has_other_quarantines = quarantined != PyDict_Size(commands->quarantined);
-    return !has_dropped && !commands->has_failures && !has_other_quarantines && !PyDict_Size(loop->jobs);
+    int have_quarantines_changed = quarantined_before != PyDict_Size(commands->quarantined);
+    int needs_python = has_dropped_hold || commands->has_failures || have_quarantines_changed || PyDict_Size(loop->jobs);
+    return !needs_python;
 }
 
 /* Return whether the caller wants the loop to end here. It also returns 1 with an exception. */
@@ -152,9 +171,13 @@ PyObject *apply_entries(PyObject *self, PyObject *arguments)
     loop.source = (struct entry_source *)(uintptr_t)address;
     loop.source->digest = digest;
     struct stopwatch *stopwatch = stopwatch_of(loop.commands);
-    /* The source already holds the first entry. The loop also ends once the stopwatch has noted something slow. The
-     * GIL is released while the source takes the next entry. */
-    for (int taken = 1; taken && apply_entry(&loop) && !is_done(&loop) && !stopwatch->slow_count;) {
+    /* The source already holds the first entry. The GIL is released while it takes each of the next ones. */
+    int taken = 1;
+    while (taken) {
+        if (!apply_entry(&loop) || is_done(&loop))
+            break;
+        if (stopwatch->slow_count) /* Python has to report a slow call */
+            break;
         stopwatch_enter(stopwatch, ACTIVITY_IDLE);
         Py_BEGIN_ALLOW_THREADS
         taken = loop.source->take(loop.source);

@@ -6,8 +6,8 @@
  *
  * Invariant: the outputs are the same, byte for byte, as those of `Executor.run_command` in execution.py, and a test
  * compares the two. So that each rule has one definition, C declines every rare case before it has changed anything,
- * and `run_slowly` passes the command to Python. Those cases are an actor that may not be created or is quarantined,
- * a message of another version, a cluster version without transactions, and strict mode. Python also words every
+ * and calls `run_command_in_python`. Those cases are an actor that may not be created or is quarantined, a message of
+ * another version, a cluster version without transactions, and the strict mode of tests. Python also words every
  * failure other than a plain `Rejected`.
  *
  * A handler may change any object that it can reach, so this file holds a reference to whatever it uses after a
@@ -20,12 +20,18 @@
  * A command's functions return 1 once it is answered, even with a rejection or a failure, and 0 with an exception
  * that concerns the whole process. A query's functions return its answer, None to leave it to Python, or NULL with
  * an exception. A *target* has what is needed to run one message id, and a command's `tag` is that id.
+ *
+ * A `struct execution` describes one command or query. Two of its fields say that the message has not come by itself:
+ * - `wrapper` is the system request from which C has unpacked it, such as one that names a caller (named_callers.c).
+ * - `is_enclosed` means that other code is handling such a request, and wants the outcome as (status, id, text).
+ *   Nothing is then sent to the client from here.
  */
 #include "guards.h"
 #include "reply_slots.h"
 
 /* Replies */
 
+/* Send a reply, and keep a copy in the session, so that a repeated request gets it again instead of running twice. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes)
 {
@@ -45,6 +51,7 @@ int answer(struct command_loop *self, const struct execution *execution, enum st
     return 1;
 }
 
+/* Like `answer`, with the fixed text of this status. */
 int answer_fixed(struct command_loop *self, const struct execution *execution, enum status status)
 {
     Py_ssize_t length;
@@ -52,6 +59,7 @@ int answer_fixed(struct command_loop *self, const struct execution *execution, e
     return text && answer(self, execution, status, 0, text, (size_t)length);
 }
 
+/* Send the fixed text of this status. Unlike `answer_fixed`, this does not record the request in its session. */
 int refuse(struct command_loop *self, const struct execution *execution, enum status status)
 {
     Py_ssize_t length;
@@ -77,10 +85,10 @@ static int answer_with(struct command_loop *self, const struct execution *execut
 /* The path in Python */
 
 /* Have Python run the command from its start. If it came inside a system request, Python gets that whole request. */
-static int run_slowly(struct command_loop *self, const struct execution *execution)
+static int run_command_in_python(struct command_loop *self, const struct execution *execution)
 {
     if (execution->is_enclosed)
-        return 1; /* Python has called us, and runs the command itself if it gets no answer */
+        return 1; /* `enclosed_answer` stays NULL, which tells our caller that Python has to run the command */
     if (execution->wrapper)
         execution = execution->wrapper;
     const struct command *command = execution->command;
@@ -153,7 +161,7 @@ static int end_raised(struct command_loop *self, const struct execution *executi
 /* The path in C */
 
 /* Return whether this command has the same key as the previous one, whose key object and hash can then be reused. */
-static int is_context_key(const struct command_loop *self, const struct execution *execution)
+static int has_previous_key(const struct command_loop *self, const struct execution *execution)
 {
     size_t length;
     const uint8_t *bytes = key_bytes(&self->table_key.stored, &length);
@@ -165,21 +173,23 @@ static int is_context_key(const struct command_loop *self, const struct executio
 static PyObject *key_for(const struct target *target, const struct execution *execution, PyObject *instance)
 {
     int may_share = instance && target->route->actors->keeps_key && !is_large(items_of(target->instances));
-    PyObject *own = may_share ? ((struct keyed_actor *)instance)->key : NULL;
-    return own && PyBytes_CheckExact(own) ? Py_NewRef(own) : bytes_from(execution->key, execution->command->key_length);
+    PyObject *actor_key = may_share ? ((struct keyed_actor *)instance)->key : NULL;
+    if (actor_key && PyBytes_CheckExact(actor_key))
+        return Py_NewRef(actor_key);
+    return bytes_from(execution->key, execution->command->key_length);
 }
 
 /* Find this command's actor, and keep its key in `context_key` for the transaction. `*instance` is NULL if the actor
  * does not exist. */
-static inline int set_context(struct command_loop *self, const struct target *target, const struct execution *execution,
+static inline int find_actor(struct command_loop *self, const struct target *target, const struct execution *execution,
                               PyObject **instance)
 {
-    int is_same = is_context_key(self, execution);
-    if (!is_same)
+    int is_same_key = has_previous_key(self, execution);
+    if (!is_same_key)
         make_key(&self->table_key, KEY_BYTES, execution->key, execution->command->key_length);
     const struct record *record = hash_table_find(items_of(target->instances), &self->table_key);
     *instance = record ? object_in(record->value) : NULL;
-    if (!is_same) {
+    if (!is_same_key) {
         Py_XDECREF(self->context_key);
         if (!(self->context_key = key_for(target, execution, *instance)))
             return 0;
@@ -201,6 +211,7 @@ static int is_quarantined(const struct command_loop *self, const struct target *
     return contains;
 }
 
+/* Return the header of an EVENT slot. `number` counts the command's events, from 1. */
 static inline struct event event_head(const struct command_loop *self, const struct execution *execution, uint32_t number,
                                       uint16_t actor_type, uint16_t id, uint16_t key_length)
 {
@@ -233,13 +244,15 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     struct event event = event_head(self, execution, number, (uint16_t)actor_type, id, (uint16_t)key_length);
     if (!audience)
         return put_event(self->slots, self->events, &event, key, body, (size_t)body_length);
-    PyObject *new_both = Py_NewRef(body_object);
-    PyBytes_Concat(&new_both, audience);
-    if (!new_both)
+    /* The *audience* of a private event lists the callers who may read it, and is stored after the body. */
+    PyObject *new_body_and_audience = Py_NewRef(body_object);
+    PyBytes_Concat(&new_body_and_audience, audience);
+    if (!new_body_and_audience)
         return 0;
-    event.audience_length = (uint16_t)(Py_SIZE(new_both) - body_length);
-    int done = put_event(self->slots, self->events, &event, key, (uint8_t *)PyBytes_AsString(new_both), (size_t)Py_SIZE(new_both));
-    Py_DECREF(new_both);
+    event.audience_length = (uint16_t)(Py_SIZE(new_body_and_audience) - body_length);
+    int done = put_event(self->slots, self->events, &event, key, (uint8_t *)PyBytes_AsString(new_body_and_audience),
+                         (size_t)Py_SIZE(new_body_and_audience));
+    Py_DECREF(new_body_and_audience);
     return done;
 }
 
@@ -272,13 +285,19 @@ static int commit(struct command_loop *self, const struct execution *execution)
     uint32_t events = 0;
     for (Py_ssize_t at = 0; at < count; at++) {
         PyObject *audience, *output = PyList_GetItem(self->outputs, at);
-        if (!(event_in(output, &audience) ? emit(self, execution, ++events, output) : commit_timer(transaction, output)))
+        int done;
+        if (event_in(output, &audience))
+            done = emit(self, execution, ++events, output);
+        else
+            done = commit_timer(transaction, output);
+        if (!done)
             return 0;
     }
     return PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
 }
 
-/* Apply the outputs of a committed transaction. If all of them are in its buffer, no Python object is made for any. */
+/* Apply the outputs of a committed transaction. Its first events and timers may be in a buffer of C, and the rest is in
+ * the list `outputs` (context_calls.c). If all are in the buffer, no Python object is made for any. */
 static inline int commit_outputs(struct command_loop *self, const struct execution *execution, struct transaction *transaction)
 {
     if (Py_SIZE(self->outputs))
@@ -346,11 +365,14 @@ static int encode(struct command_loop *self, struct target *target, PyObject *re
         return 0;
     encoded->id = target->reply_id;
     encoded->text = encoded->buffer;
-    if (!encoded->id)
+    if (!encoded->id) /* the reply is None, which has no body */
         return 1;
-    if (target->reply_codec &&
-        (encoded->length = codec_encode_within(target->reply_codec, result, encoded->buffer, sizeof encoded->buffer, AS_GIVEN)))
-        return 1;
+    if (target->reply_codec) {
+        /* The length is 0 if our own codec declines the reply. */
+        encoded->length = codec_encode_within(target->reply_codec, result, encoded->buffer, sizeof encoded->buffer, AS_GIVEN);
+        if (encoded->length)
+            return 1;
+    }
     Py_ssize_t length;
     encoded->new_text = PyObject_CallFunctionObjArgs(self->encode, result, NULL);
     if (!encoded->new_text || !(encoded->text = bytes_of(encoded->new_text, &length)))
@@ -411,6 +433,8 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
         Py_DECREF(new_message);
         return 0;
     }
+    /* The guards of the queries that this command calls apply too, unless the command was imported from a stream, and
+     * so is trusted. The context's *cause* says where a command comes from, and import_calls.c sets it to a tuple. */
     PyObject *cause = *context_slot(transaction, transaction->timers.cause_at);
     int is_imported = PyTuple_CheckExact(cause);
     set_context_slot(transaction, transaction->checks_queries_at, is_imported ? Py_False : Py_True);
@@ -449,46 +473,50 @@ static inline int run_guarded(struct command_loop *self, const struct execution 
 /* Run a command whose actor does not exist yet. Any case that may end in a refusal goes to Python. */
 static int run_creation(struct command_loop *self, const struct execution *execution, struct target *target)
 {
-    /* Version 6 ran it in Python, where the commit copies the arguments and so drops their undeclared attributes. */
+    /* `covers_all_writes` is false under cluster version 6, which ran every creation in Python. There the commit copies
+     * the arguments and so drops their undeclared attributes, and a replay has to do the same. */
     if (!((struct transaction *)self->transaction)->log.covers_all_writes)
-        return run_slowly(self, execution);
-    if (target->leaves)
-        return run_slowly(self, execution);
-    /* Python hides the fields without a default from the guard. */
+        return run_command_in_python(self, execution);
+    if (target->leaves) /* such a method never creates its actor */
+        return run_command_in_python(self, execution);
+    /* The guard's function would get a blank actor. Python hides the fields without a default from it. */
     if (target->guard == ALLOWS_LISTED_BY_ACTOR && target->route->actors->is_created_explicitly)
-        return run_slowly(self, execution);
+        return run_command_in_python(self, execution);
     if (!target->is_function && can_surely_create((struct transaction *)self->transaction, target->route->actors, self->context_key))
         return run_guarded(self, execution, target, NULL);
+    /* C cannot rule out a refusal, so it asks Python whether the actor may be created. */
     PyObject *new_refusal = PyObject_CallMethod(self->answers, "refusal_for", "OO", target->actor, self->context_key);
     if (!new_refusal)
         return 0;
     int may_be_created = new_refusal == Py_None;
     Py_DECREF(new_refusal);
-    return may_be_created ? run_guarded(self, execution, target, NULL) : run_slowly(self, execution);
+    return may_be_created ? run_guarded(self, execution, target, NULL) : run_command_in_python(self, execution);
 }
 
 int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
-    /* C needs a known command of the current version, a transaction (without which there is no `route`), a body
-     * within the limit, and a caller whom the guard may admit. */
-    if (!target || !target->route || target->route->is_query || target->version != command->version || self->slow ||
-        execution->body_bytes > ARGUMENTS_BYTES_MAX || (target->guard && !may_admit(target, execution)))
-        return run_slowly(self, execution);
+    /* A target has no `route` under a cluster version without transactions. `slow` means that Python must see every
+     * command, as in strict mode. */
+    int is_current_command = target && target->route && !target->route->is_query && target->version == command->version;
+    if (!is_current_command || self->slow || execution->body_bytes > ARGUMENTS_BYTES_MAX)
+        return run_command_in_python(self, execution);
+    if (target->guard && !may_admit(target, execution))
+        return run_command_in_python(self, execution);
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal; /* the words are the index, the ordinal and the message id */
     position[2] = command->tag;
     begin_timing(self, target, execution, 0);
     PyObject *instance;
-    if (!set_context(self, target, execution, &instance))
+    if (!find_actor(self, target, execution, &instance))
         return 0;
     if (!instance)
         return run_creation(self, execution, target);
     __builtin_prefetch(instance, 1); /* it arrives while the message is decoded */
     int quarantined = is_quarantined(self, target);
     if (quarantined)
-        return quarantined < 0 ? 0 : run_slowly(self, execution);
+        return quarantined < 0 ? 0 : run_command_in_python(self, execution);
     return run_guarded(self, execution, target, instance);
 }
 
@@ -504,7 +532,7 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
     if (!new_message) {
         if (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError))
             return NULL;
-        PyErr_Clear();
+        PyErr_Clear(); /* Python meets the error again, and words the refusal */
         Py_RETURN_NONE;
     }
     PyObject *new_caller = PyUnicode_DecodeUTF8(execution->caller.text, (Py_ssize_t)execution->caller.length, "replace");
@@ -513,10 +541,12 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
         Py_DECREF(new_message);
         return NULL;
     }
-    PyObject **asking = context_slot(transaction, transaction->asking_at), *previous = *asking;
+    /* The context's slot `_asking` has the query's caller. It takes over our reference until the query has ended. */
+    PyObject **asking = context_slot(transaction, transaction->asking_at);
+    PyObject *previous_caller = *asking;
     *asking = new_caller;
     set_context_slot(transaction, transaction->checks_queries_at, Py_True);
-    PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message), *new_answer;
+    PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message);
     set_context_slot(transaction, transaction->checks_queries_at, Py_False);
     struct encoded encoded;
     encoded.length = 0;
@@ -526,7 +556,8 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
         release_message(new_result);
     release_message(new_message);
     Py_XDECREF(*asking);
-    *asking = previous;
+    *asking = previous_caller;
+    PyObject *new_answer;
     if (!roll_back_transaction(transaction)) {
         new_answer = NULL;
     } else if (!done) {
@@ -547,12 +578,14 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
 struct target *reach_for_query(struct command_loop *self, const struct execution *execution, PyObject **instance)
 {
     struct target *target = target_of(self, execution->command->tag);
-    if (!target || !target->route || !target->route->is_query || target->version != execution->command->version || self->slow ||
-        PyDict_Size(self->quarantined) || (target->guard && !may_admit(target, execution)))
+    int is_current_query = target && target->route && target->route->is_query && target->version == execution->command->version;
+    if (!is_current_query || self->slow || PyDict_Size(self->quarantined))
+        return NULL;
+    if (target->guard && !may_admit(target, execution))
         return NULL;
     if (execution->body_bytes > ARGUMENTS_BYTES_MAX)
         return NULL;
-    if (!set_context(self, target, execution, instance))
+    if (!find_actor(self, target, execution, instance))
         return NULL;
     int needs_no_actor = target->is_function && !execution->command->key_length;
     return *instance || needs_no_actor ? target : NULL;
@@ -574,12 +607,14 @@ PyObject *answer_execution(struct command_loop *self, const struct execution *ex
     return run_query(self, target, execution, instance);
 }
 
+/* Answer a QUERY slot, which consists of a header, the actor's key, the body, and the caller's name, if any. */
 PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index)
 {
     struct command query = {0};
     struct execution execution = {.command = &query, .index = index};
     if (bytes >= COMMAND_BYTES)
         memcpy(&query, slot, sizeof query);
+    /* A web server *stamps* a query with the build that it has relied on. A release may have withdrawn the method since. */
     int withdrawn = is_withdrawn(self, query.tag, stamp_in(&query));
     if (withdrawn)
         return withdrawn < 0 ? NULL : Py_NewRef(Py_None);

@@ -49,13 +49,14 @@ def explanation_of(error: BaseException, app: App, route: Route) -> str:
             if actor.cls.__name__ == class_name and not hasattr(actor.cls, name):
                 return f"AttributeError: {_no_field(actor.cls, name)}"
     if type(error) is WrongReply and (returned := UNPROMISED.search(text)):
-        is_plain = "__returns__" in vars(route.message)
-        if is_plain and [*route.replies] == [NoneType]:
+        # Only the message class that leftfold generates for a method has `__returns__`.
+        is_generated = "__returns__" in vars(route.message)
+        if is_generated and [*route.replies] == [NoneType]:
             return (
                 f"WrongReply: returned {returned[1]}, but its return annotation is missing or None: "
                 "declare the type of the reply after `->`"
             )
-    if route.message is Correct:
+    if route.message is Correct:  # An operator's correction has failed, and needs other advice.
         return text.replace(HANDLER_REMEDY, CORRECTION_REMEDY)
     if type(error) is WrongValue and error.fields:
         file, line = place_of(line_naming(route.method.function, error.fields))
@@ -74,8 +75,13 @@ def explanation_of(error: BaseException, app: App, route: Route) -> str:
 def _is_datetime(field: str, app: App) -> bool:
     """Whether some actor class has a field of this name that may hold a datetime."""
     infos: list[Any] = [inspect.type_info(actor.cls) for actor in app.actor_types.values()]
-    types = (each.type for info in infos for each in info.fields if each.name == field)
-    return any(type(one.info) is inspect.DateTimeType for each in types for one in members(each))
+    for actor_info in infos:
+        for declared in actor_info.fields:
+            if declared.name != field:
+                continue
+            if any(type(member.info) is inspect.DateTimeType for member in members(declared.type)):
+                return True
+    return False
 
 
 def _no_field(cls: type, name: str) -> str:

@@ -55,10 +55,11 @@ def traceback_of_the_app(error: BaseException | None) -> TracebackType | None:
         if not step.tb_frame.f_code.co_filename.startswith(OWN_FOLDER):
             steps.append(step)
         step = step.tb_next
-    inner = None
+    # A traceback is a linked list, so the copy is built from its innermost frame outward.
+    rebuilt = None
     for step in reversed(steps):
-        inner = TracebackType(inner, step.tb_frame, step.tb_lasti, step.tb_lineno)
-    return inner
+        rebuilt = TracebackType(rebuilt, step.tb_frame, step.tb_lasti, step.tb_lineno)
+    return rebuilt
 
 
 def actors_reached(error: BaseException) -> list[str]:
@@ -67,7 +68,8 @@ def actors_reached(error: BaseException) -> list[str]:
     variables: list[Any] = []
     for frame, _ in walk_tb(error.__traceback__):
         if not frame.f_code.co_filename.startswith(OWN_FOLDER):
-            # Unlike `f_locals`, this leaves no copy that would put off a finalizer.
+            # Reading `f_locals` could leave a copy of the variables, which would delay their
+            # finalizers. A variable that a closure uses is inside a cell.
             for value in gc.get_referents(frame):
                 variables += gc.get_referents(value) if type(value) is CellType else [value]
     names: dict[str, None] = {}
@@ -184,7 +186,8 @@ class Failures:
         self.raised.append(Raised(handler, None, module, describe_error(error), stack_of(error)))
 
     def explain(self, run: bytes | bytearray) -> bytes | bytearray:
-        """The outputs of an entry as clients get them: FAILED replies have their messages."""
+        """Return an entry's outputs as clients get them, with each exception's message added to its
+        FAILED reply. The `run` is the entry's replies and events, each encoded as a *slot*."""
         if not self.recent:
             return run
         explained, at = bytearray(), 0

@@ -4,16 +4,19 @@
  * it. The state keeps each source's last position. A message is applied only if it follows that position, and the
  * position then advances with the command, so each message is applied exactly once.
  *
- * This file repeats `Imports.take` for a message that is next in its source, if that source has an origin and all
- * its dead letters are stored. Python gets any other request, with nothing changed.
+ * This file does the same as `Imports.take` in the common case:
+ * - the message is next in its source;
+ * - the source has an *origin*, the record that keeps a digest of the messages consumed so far; and
+ * - the importer has written all of the source's dead letters to its file.
+ * Python gets any other request, with nothing changed.
  *
- * It does not call `note_actor`, since the request itself names the actor. That is where runtime/logic/culprits.py
- * looks after a crash.
+ * Unlike Python, it does not record the running actor with `Executor.note_actor`. After a crash,
+ * runtime/logic/culprits.py finds the actor in the request itself.
  *
  * `run_import` reads the request (`read_import`), checks that it is next in its source (`cause_if_next`), runs the
  * command (`run_command_within`), and advances the source (`consume`). A *dead letter* is a message whose command has
  * not succeeded. The *cause* tells the command's context where the command comes from. It is a tuple of the source's
- * name, the position, the checksum, and the `forgotten` attribute of the state's streams.
+ * name, the position, the checksum, and the number of sources that have been forgotten so far.
  */
 #include "command_loop.h"
 #include "for_callers.h"
@@ -24,7 +27,7 @@ static const uint64_t DIGEST_FACTOR = 0x5851F42D4C957F2D;
 
 /* An ImportMessage. */
 struct import {
-    struct for_caller call;
+    struct for_caller call; /* the command */
     struct byte_run position, previous, source;
     uint64_t checksum, ordinal;
 };
@@ -34,6 +37,7 @@ struct progress {
     PyObject *streams, *source, *origin, *tracking;
 };
 
+/* The Python attributes that this file uses, in the order of `texts` in `name_of`. */
 enum attribute {
     OF_STATE, OF_STREAMS, OF_SOURCES, OF_TRACKING, OF_FORGOTTEN, OF_ORIGIN, OF_DIGEST, OF_POSITION, OF_CHECKSUM, OF_TAKEN,
     OF_SET_ASIDE, OF_STORED, OF_SKIPPED, OF_FAIL_IMPORT, ATTRIBUTES
@@ -129,6 +133,7 @@ static int set_number(PyObject *holder, enum attribute attribute, uint64_t numbe
     return done;
 }
 
+/* Return `dict[key]`, borrowed. Returns NULL if the key is missing, or if `dict` is NULL or no dict. */
 static PyObject *item_of(PyObject *dict, PyObject *key)
 {
     return dict && PyDict_Check(dict) ? PyDict_GetItemWithError(dict, key) : NULL;
@@ -141,9 +146,9 @@ static int has_text(PyObject *string, struct byte_run text)
     return bytes && (uint64_t)length == text.length && memcmp(bytes, text.bytes, text.length) == 0;
 }
 
-/* Find the objects of the message's source, and return whether this file can apply the message. If it cannot, an
- * exception may be set. */
-static int find_progress(struct command_loop *self, const struct import *import, PyObject *name, struct progress *progress)
+/* Return whether this file can apply the message, and fill in `progress` with the objects of the source with this name.
+ * If the result is 0, an exception may be set. */
+static int may_apply(struct command_loop *self, const struct import *import, PyObject *name, struct progress *progress)
 {
     progress->streams = attribute_of(attribute_of(self->executor, OF_STATE), OF_STREAMS);
     progress->source = item_of(attribute_of(progress->streams, OF_SOURCES), name);
@@ -156,8 +161,9 @@ static int find_progress(struct command_loop *self, const struct import *import,
     if (!progress->origin || PyObject_IsTrue(progress->origin) != 1)
         return 0;
     PyObject *position = attribute_of(progress->source, OF_POSITION);
-    return has_text(position, import->previous) && !has_text(position, import->position) &&
-           number_of(progress->source, OF_SET_ASIDE) == number_of(progress->tracking, OF_STORED);
+    int is_next = has_text(position, import->previous) && !has_text(position, import->position);
+    /* `set_aside` counts the source's dead letters, and `stored` those that are in the importer's file. */
+    return is_next && number_of(progress->source, OF_SET_ASIDE) == number_of(progress->tracking, OF_STORED);
 }
 
 /* Return the cause that the command's context is to have, as `Imports._cause_of` does. Returns NULL without an
@@ -166,7 +172,7 @@ static PyObject *cause_if_next(struct command_loop *self, const struct import *i
 {
     PyObject *new_name = PyUnicode_DecodeUTF8((const char *)import->source.bytes, (Py_ssize_t)import->source.length, NULL);
     PyObject *new_cause = NULL;
-    if (new_name && find_progress(self, import, new_name, progress))
+    if (new_name && may_apply(self, import, new_name, progress))
         new_cause = Py_BuildValue("Os#KO", new_name, import->position.bytes, (Py_ssize_t)import->position.length,
                                   (unsigned long long)import->checksum, attribute_of(progress->streams, OF_FORGOTTEN));
     Py_XDECREF(new_name);
@@ -175,15 +181,19 @@ static PyObject *cause_if_next(struct command_loop *self, const struct import *i
     return new_cause;
 }
 
-/* Advance the source past this message. If its command has not succeeded, Python records a dead letter. */
+/* Advance the source past this message. `outcome` is the command's (status, id, text). If the command has not succeeded,
+ * Python records a dead letter. */
 static int consume(PyObject *executor, const struct progress *progress, const struct import *import, PyObject *cause, PyObject *outcome)
 {
     uint64_t taken = number_of(progress->source, OF_TAKEN) + 1;
     uint64_t digest = number_of(progress->origin, OF_DIGEST) * DIGEST_FACTOR + import->checksum + 1;
+    /* If the message's number in its stream is above the number consumed, the stream has lost the difference. */
+    uint64_t lost = import->ordinal > taken ? import->ordinal - taken : 0;
+    PyObject *position = PyTuple_GetItem(cause, 1), *checksum = PyTuple_GetItem(cause, 2);
     int done = set_number(progress->source, OF_TAKEN, taken) && set_number(progress->origin, OF_DIGEST, digest & INT64_MAX) &&
-               set_number(progress->tracking, OF_SKIPPED, import->ordinal > taken ? import->ordinal - taken : 0) &&
-               PyObject_SetAttr(progress->source, name_of(OF_POSITION), PyTuple_GetItem(cause, 1)) == 0 &&
-               PyObject_SetAttr(progress->source, name_of(OF_CHECKSUM), PyTuple_GetItem(cause, 2)) == 0;
+               set_number(progress->tracking, OF_SKIPPED, lost) &&
+               PyObject_SetAttr(progress->source, name_of(OF_POSITION), position) == 0 &&
+               PyObject_SetAttr(progress->source, name_of(OF_CHECKSUM), checksum) == 0;
     if (!done || PyLong_AsLong(PyTuple_GetItem(outcome, 0)) == STATUS_OK)
         return done;
     PyObject *new_result = PyObject_CallMethodObjArgs(executor, name_of(OF_FAIL_IMPORT), progress->source, outcome, NULL);
@@ -193,8 +203,8 @@ static int consume(PyObject *executor, const struct progress *progress, const st
 
 /* Running */
 
-/* Run the command inside a system request, as `run` does. The outcome stays NULL if only Python can
- * run the command. */
+/* Run the command that is inside this request, and set `*new_outcome` to its (status, id, text). The outcome stays NULL
+ * if only Python can run the command. */
 static int run_command_within(struct command_loop *self, const struct execution *request, const struct target *target,
                               const struct for_caller *call, PyObject **new_outcome)
 {
@@ -215,7 +225,7 @@ static int run_command_within(struct command_loop *self, const struct execution 
 
 int run_import(struct command_loop *self, const struct execution *execution)
 {
-    static const uint8_t changed[] = "\x81\xa7" "changed" "\xc3"; /* Done(True) */
+    static const uint8_t changed[] = "\x81\xa7" "changed" "\xc3"; /* the importer's reply, Done(changed=True), in msgpack */
     struct import import = {0};
     struct progress progress;
     const struct target *target = read_import(execution, &import) ? target_of_call(self, &import.call) : NULL;

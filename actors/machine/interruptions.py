@@ -1,9 +1,10 @@
 """Restores the state of a `Folded`, the in-memory cluster of tests, after Ctrl-C or a failed check
 of strict mode has cut an entry short.
 
-A replica would restart from its disk. A test has only its log, and may have changed its actors
-without one. So a lone command that was rolled back is undone in place, and only the other entries
-need a replay.
+A replica would restart from its disk. A test could replay its log instead (`replayed`), but it may
+have changed its actors directly, which the log does not show. So a replay is avoided where
+possible. If the entry had only one command, and that was rolled back, the rest of the entry is
+undone in place (`EntryStart.resume`).
 """
 
 from collections.abc import Sequence
@@ -57,7 +58,8 @@ class EntryStart:
             return None
         state = machine.state
         state.index, state.time_ns = self.index, self.time_ns
-        # The command has released its session's last reply, and the sessions must keep their order.
+        # The command has discarded its session's last reply, so put back the earlier session.
+        # Restoring only that one would change the order of the sessions, so all are restored.
         sessions = [self.session if each.id == self.session.id else each for each in state.sessions]
         eviction_order = list(state.sessions.eviction_order())
         for session in sessions:

@@ -13,6 +13,10 @@
  * 3. It adds the actor to its Table and to the count, records who has created it, and adds it to the indexes.
  * 4. It checks the types of the default values.
  * 5. In a query, or after a deletion, it marks the creation in the undo log for lost_writes.c.
+ *
+ * A `struct actors` describes one actor type, and a *shape* the declared types of a class. The *target* of a command
+ * is the actor to which it is addressed. Creations are recorded with their callers for the quotas of web servers
+ * (recording/creation_log.py).
  */
 #include "plain.h"
 #include "tracked.h"
@@ -40,7 +44,9 @@ static int adopt_defaults(struct transaction *self, const struct actors *actors,
 {
     if (PyObject_SetAttr(self->lifetimes.creation, names[ACTOR], actors->class) < 0)
         return 0;
-    PyObject *new_none = shape_adopt(shape, instance), *new_type, *new_error, *new_traceback;
+    PyObject *new_none = shape_adopt(shape, instance);
+    /* The attribute has to be reset even after an exception, which is set aside meanwhile. */
+    PyObject *new_type, *new_error, *new_traceback;
     PyErr_Fetch(&new_type, &new_error, &new_traceback);
     int done = PyObject_SetAttr(self->lifetimes.creation, names[ACTOR], Py_None) == 0 && new_none;
     if (new_type)
@@ -53,11 +59,17 @@ static int adopt_defaults(struct transaction *self, const struct actors *actors,
  * records after the commit. */
 static int note_creation(struct transaction *self, const struct actors *actors, PyObject *key)
 {
-    self->has_new_target |= !self->touched.count;
-    PyObject *new_caller = self->touched.count ? PyObject_GetAttr(self->context, names[CALLER]) : Py_NewRef(Py_None);
-    int done = new_caller && ((new_caller == Py_None && !actors->posts && !actors->is_inspected) ||
-                              tell_context(self, names[NOTE_CREATION], actors->actor, key, new_caller));
-    Py_XDECREF(new_caller);
+    int is_target = self->touched.count == 0;
+    if (is_target)
+        self->has_new_target = 1;
+    PyObject *new_caller = is_target ? Py_NewRef(Py_None) : PyObject_GetAttr(self->context, names[CALLER]);
+    if (!new_caller)
+        return 0;
+    /* Even without a caller, the context has to hear of an actor that can post to another cluster, or whose depth has to
+     * be watched. */
+    int needs_context = new_caller != Py_None || actors->posts || actors->is_inspected;
+    int done = !needs_context || tell_context(self, names[NOTE_CREATION], actors->actor, key, new_caller);
+    Py_DECREF(new_caller);
     return done;
 }
 
@@ -74,8 +86,10 @@ static PyObject *nested_attribute(PyObject *object, int first, int second)
  * client has sent. */
 static PyObject *running_caller(const struct transaction *self)
 {
-    /* The cause is a str if a client has named the caller (named_callers.c), where "" means nobody. It is None for
-     * an ordinary command of a session, whose caller the table of sessions has. Python resolves any other cause. */
+    /* The context's *cause* says where the running command comes from:
+     * - a str is the caller that a client has named (named_callers.c), where "" means nobody;
+     * - None stands for an ordinary command of a session, whose caller the table of sessions has;
+     * - anything else is left to Python. */
     PyObject *cause = *context_slot(self, self->timers.cause_at);
     if (PyUnicode_CheckExact(cause))
         return Py_NewRef(PyUnicode_GetLength(cause) ? cause : Py_None);
@@ -117,7 +131,9 @@ static int recheck_fields(const struct actors *actors, PyObject *instance)
     PyObject *new_placeholder = PyType_GenericAlloc(&PyBaseObject_Type, 0);
     int done = new_placeholder != NULL;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(actors->field_names); at++) {
-        PyObject *name = PyTuple_GetItem(actors->field_names, at), *new_value = PyObject_GetAttr(instance, name);
+        PyObject *name = PyTuple_GetItem(actors->field_names, at);
+        PyObject *new_value = PyObject_GetAttr(instance, name);
+        /* Writing the identical object is not logged, so the placeholder goes in between. */
         done = new_value && PyObject_GenericSetAttr(instance, name, new_placeholder) == 0 &&
                PyObject_GenericSetAttr(instance, name, new_value) == 0;
         Py_XDECREF(new_value);
@@ -161,6 +177,7 @@ int can_surely_create(const struct transaction *self, const struct actors *actor
 {
     if (count_actors(self) >= self->lifetimes.actors_max || PyDict_Size(self->quarantined) || Py_SIZE(key) > self->key_bytes_max)
         return 0;
+    /* The rest checks cheaply that the key's bytes are valid for its type. */
     if (actors->has_text_keys)
         return !may_be_malformed(actors, key);
     if (actors->key_type == &PyUnicode_Type)
@@ -176,19 +193,21 @@ int create_actor(struct transaction *self, const struct actors *actors, PyObject
                          PyDict_Size(self->quarantined) || find_actor(actors, key);
     if (may_be_refused && !tell_context(self, names[CHECK_CREATION], actors->actor, key, NULL))
         return 0;
-    size_t first = self->log.count;
+    size_t first_change = self->log.count;
     struct shape *shape = class_shape(&self->log, (PyTypeObject *)actors->class);
     PyObject *new_instance = call_in_mode(self->command_times->mode, actors->create, NULL, 0, NULL);
-    int done = new_instance && adopt_defaults(self, actors, (PyObject *)shape, new_instance) &&
-               PyObject_SetItem(actors->instances, key, new_instance) == 0 && add_to_count(self, 1) && note_creation(self, actors, key);
+    int done = new_instance && adopt_defaults(self, actors, (PyObject *)shape, new_instance);
+    done = done && PyObject_SetItem(actors->instances, key, new_instance) == 0 && add_to_count(self, 1);
+    done = done && note_creation(self, actors, key);
     if (done && Py_SIZE(actors->indexes)) {
         if (!((struct keyed_actor *)new_instance)->key)
             ((struct keyed_actor *)new_instance)->key = Py_NewRef(key);
         done = index_actor(self, new_instance, 1);
     }
     done = done && check_defaults(actors, shape, new_instance);
+    /* `fails_lost_calls` is false under the older cluster versions that do not look for lost writes. */
     if (done && self->fails_lost_calls && (self->is_read_only || self->has_deleted))
-        done = mark_lifetime(self, &actor_created, new_instance, first);
+        done = mark_lifetime(self, &actor_created, new_instance, first_change);
     Py_XDECREF(new_instance);
     return done;
 }
@@ -210,11 +229,15 @@ PyObject *create_from_python(PyObject *module, PyObject *arguments)
 
 /* Return whether the running command may have started an effect. The context keeps the (index, ordinal) of the last
  * command that did. */
-static int may_have_started(const struct transaction *self)
+static int may_have_started_effect(const struct transaction *self)
 {
-    PyObject *position = *context_slot(self, self->lifetimes.starts_position_at);
-    return PyLong_AsLongLong(PyTuple_GetItem(position, 1)) == (int64_t)((uint64_t *)self->timers.position.buf)[1] &&
-           PyObject_RichCompareBool(PyTuple_GetItem(position, 0), *context_slot(self, self->timers.index_at), Py_EQ);
+    PyObject *last_start = *context_slot(self, self->lifetimes.starts_position_at);
+    const uint64_t *position = self->timers.position.buf;
+    int64_t running_ordinal = (int64_t)position[1];
+    if (PyLong_AsLongLong(PyTuple_GetItem(last_start, 1)) != running_ordinal)
+        return 0;
+    PyObject *running_index = *context_slot(self, self->timers.index_at);
+    return PyObject_RichCompareBool(PyTuple_GetItem(last_start, 0), running_index, Py_EQ) != 0;
 }
 
 /* Return whether the running actor may have a pending effect, in which case Python decides whether it may be
@@ -226,22 +249,25 @@ static int may_have_effects(const struct transaction *self, PyObject *key)
     return may_have_effect((struct timer_table *)self->timers.by_id, PyLong_AsLong(self->current->id), key);
 }
 
+/* Implement `Context.delete`. Python gets a call with arguments, a call in strict mode (`is_watched`), and the deletion
+ * of an actor that may have effects or is gone already. */
 PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count || keywords ? NULL : ready_for_output(context);
     PyObject *key = self ? *context_slot(self, self->key_at) : NULL;
-    int is_common = self && !self->is_watched && !may_have_started(self) && !may_have_effects(self, key);
+    int is_common = self && !self->is_watched && !may_have_started_effect(self) && !may_have_effects(self, key);
     PyObject *instance = is_common ? find_actor(self->current, key) : NULL;
     if (!instance)
         return call_context_method(context, "_delete", arguments, count, keywords);
     const struct actors *actors = self->current;
-    size_t first = self->log.count;
-    /* The output is (actor type, key, begins), and False says that the actor's life ends. */
-    int done = add_output(self, &self->lifetimes.lifetime, (PyObject *[]){Py_NewRef(actors->id), Py_NewRef(key), Py_NewRef(Py_False)}) &&
-               (!Py_SIZE(actors->indexes) || index_actor(self, instance, 0)) && PyObject_DelItem(actors->instances, key) == 0 &&
-               add_to_count(self, -1);
+    size_t first_change = self->log.count;
+    /* This output has the commit end the actor's timers and the like (lifetimes.py). It is (actor type, key, begins). */
+    int done = add_output(self, &self->lifetimes.lifetime, (PyObject *[]){Py_NewRef(actors->id), Py_NewRef(key), Py_NewRef(Py_False)});
+    if (done && Py_SIZE(actors->indexes))
+        done = index_actor(self, instance, 0); /* 0: take it out of the indexes */
+    done = done && PyObject_DelItem(actors->instances, key) == 0 && add_to_count(self, -1);
     if (done && self->fails_lost_calls)
-        done = mark_lifetime(self, &actor_deleted, instance, first); /* the log keeps the instance alive */
+        done = mark_lifetime(self, &actor_deleted, instance, first_change); /* the log keeps the instance alive */
     return done ? Py_NewRef(Py_None) : NULL;
 }
 

@@ -1,8 +1,12 @@
 """The consequences of creating or deleting an actor, applied when its command commits.
 
-A deleted actor's timers and pending effects end, and its jobs lose their final method. Its events
-that store no callers lose their audience (machine_state/first_events.py), and the wills that its guard
-has admitted must pass a guard again.
+When an actor is deleted, nothing that was meant for it may reach a later actor with the same key:
+
+- Its timers and pending effects end, and its jobs lose their final method.
+- Some private events store no readers, and ask the actor who may read them. Those events lose their
+  readers (machine_state/first_events.py).
+- A *will* is a command that runs when a user's presence ends. The wills that the actor's guard has
+  admitted must pass a guard again.
 
 A *post* is a command for another cluster, and *returns* to its sender if it cannot be delivered.
 One that returns to a deleted actor is parked for an operator: it must not be lost, and must not
@@ -35,7 +39,9 @@ def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
     if state.first_events.table:
         state.first_events.remove(name)
     for timer in state.timers.of_actor(*name):
-        if timer.message_id != EFFECT or not is_returned_post(decode_effect(timer.body)):
+        # A post that has returned is stored like an effect, and must outlive its sender.
+        must_stay = timer.message_id == EFFECT and is_returned_post(decode_effect(timer.body))
+        if not must_stay:
             state.timers.take(timer.id)
 
 
@@ -56,8 +62,8 @@ def end_admissions(app: App, state: State, name: tuple[int, bytes]) -> None:
 
 
 def adapt_dropped(state: State, rules: Rules) -> None:
-    """Adapt the dropped results to rules that begin or cease to record which of them have lost
-    their actor."""
+    """Adapt the *dropped* timers and results, which their methods have rejected, to a new cluster
+    version. Only some versions record which of them have lost their actor."""
     state.timers.forget_orphaning()
     if rules.dropped_orphans_refused:
         for timer in (item.timer for item in state.timers.all_dropped()):

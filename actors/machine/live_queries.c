@@ -13,6 +13,9 @@
  * begins with an actor type. The read of an actor goes on with its key, or with None for all actors of the type. An
  * actor type counts as *whole* if the report says only that any of its actors may have been read.
  *
+ * The reads are collected in the set `live->actors` and the list `live->ranges`. Uses of the time and the caller are
+ * noted in `live->has_read`, which is a `ContextReads`. recording/read_log.py supplies all of these.
+ *
  * A function that returns Python's None leaves the request to Python, and one that returns NULL has raised.
  */
 #include "guards.h"
@@ -22,13 +25,18 @@
 enum { MESSAGE_ID, VERSION, KEY, BODY, CALLER, WITH_DETAILS, WITH_RANGES, OTHER_CALLERS, STAMP };
 enum { HAS_READ_TIME, HAS_READ_CALLER };
 
+/* Return the address of a field of a Python object. An `output_class` has the offsets of the fields of its class. */
 static PyObject **field_in(const struct output_class *class, PyObject *object, int field)
 {
     return (PyObject **)((char *)object + class->offsets[field]);
 }
 
-static PyObject *asked(const struct live_calls *live, PyObject *request, int field) { return *field_in(&live->request, request, field); }
+static PyObject *request_field(const struct live_calls *live, PyObject *request, int field)
+{
+    return *field_in(&live->request, request, field);
+}
 
+/* Return True or False, borrowed: whether the query has used the time (HAS_READ_TIME) or its caller (HAS_READ_CALLER). */
 static PyObject *has_read(const struct live_calls *live, int field) { return *field_in(&live->context_reads, live->has_read, field); }
 
 static void forget_read(const struct live_calls *live, int field)
@@ -48,24 +56,25 @@ static int append_new(PyObject *list, PyObject *new_item)
     return done;
 }
 
-static PyObject *type_in(PyObject *read) { return PyTuple_GetItem(read, 0); }
+static PyObject *actor_type_of(PyObject *read) { return PyTuple_GetItem(read, 0); }
 
 /* Return a new list of the actor types of which the query may have read any actor. A read without a key makes its
  * type one of those, and so do too many reads. */
 static PyObject *whole_types_of(const struct live_calls *live, PyObject *actors)
 {
-    int has_any = Py_SIZE(actors) + Py_SIZE(live->ranges) > live->reads_max;
-    for (Py_ssize_t at = 0; !has_any && at < Py_SIZE(actors); at++)
-        has_any = PyTuple_GetItem(PyList_GetItem(actors, at), 1) == Py_None;
-    return has_any ? PyObject_CallNoArgs(live->whole_types) : PyList_New(0);
+    int has_whole_type = Py_SIZE(actors) + Py_SIZE(live->ranges) > live->reads_max;
+    for (Py_ssize_t at = 0; !has_whole_type && at < Py_SIZE(actors); at++)
+        has_whole_type = PyTuple_GetItem(PyList_GetItem(actors, at), 1) == Py_None;
+    return has_whole_type ? PyObject_CallNoArgs(live->whole_types) : PyList_New(0);
 }
 
 /* Return the hash by which a report names an actor, as `actor_hash` in web_requests.py does. */
 static PyObject *hash_of_actor(const struct live_calls *live, PyObject *read)
 {
-    return PyObject_Vectorcall(live->crc32, (PyObject *[]){PyTuple_GetItem(read, 1), type_in(read)}, 2, NULL);
+    return PyObject_Vectorcall(live->crc32, (PyObject *[]){PyTuple_GetItem(read, 1), actor_type_of(read)}, 2, NULL);
 }
 
+/* Have the changes of a range's index recorded from now on, and return the range as a report names it. */
 static PyObject *followed_range(const struct live_calls *live, PyObject *read) { return PyObject_Vectorcall(live->follow, &read, 1, NULL); }
 
 typedef PyObject *describe_read(const struct live_calls *live, PyObject *read);
@@ -77,21 +86,23 @@ static PyObject *describe_reads(const struct live_calls *live, PyObject *reads, 
 {
     PyObject *new_described = PyList_New(0);
     for (Py_ssize_t at = 0; new_described && at < Py_SIZE(reads); at++) {
-        PyObject *read = PyList_GetItem(reads, at), *type = type_in(read);
+        PyObject *read = PyList_GetItem(reads, at), *type = actor_type_of(read);
         if (PySequence_Contains(whole_types, type))
             continue;
-        if (!(PySequence_Contains(types, type) || PyList_Append(types, type) == 0) || !append_new(new_described, describe(live, read)))
+        int has_type = PySequence_Contains(types, type) || PyList_Append(types, type) == 0;
+        if (!has_type || !append_new(new_described, describe(live, read)))
             Py_CLEAR(new_described);
     }
     return new_described;
 }
 
-/* Make an `Outcome` from (status, id, text). */
+/* Make an `Outcome` from the query's (status, reply's message id, text). A rejection keeps its details only if the
+ * request asks for them. */
 static PyObject *outcome_of(const struct command_loop *self, PyObject *request, PyObject *parts)
 {
     PyObject *status = PyTuple_GetItem(parts, 0), *id = PyTuple_GetItem(parts, 1), *text = PyTuple_GetItem(parts, 2);
-    int is_cut = natural_number(status) == STATUS_REJECTED && asked(&self->live, request, WITH_DETAILS) == Py_False;
-    PyObject *new_text = is_cut ? PyObject_Vectorcall(self->live.without_details, &text, 1, NULL) : Py_NewRef(text);
+    int drops_details = natural_number(status) == STATUS_REJECTED && request_field(&self->live, request, WITH_DETAILS) == Py_False;
+    PyObject *new_text = drops_details ? PyObject_Vectorcall(self->live.without_details, &text, 1, NULL) : Py_NewRef(text);
     PyObject *new_version = PyLong_FromLong(version_of(self, (uint16_t)natural_number(id)));
     return make_output(&self->live.outcome, (PyObject *[]){Py_NewRef(status), Py_NewRef(id), new_version, new_text});
 }
@@ -104,12 +115,16 @@ static PyObject *report(const struct live_calls *live, PyObject *new_outcome)
     PyObject *new_types = new_whole_types ? PyList_New(0) : NULL;
     PyObject *new_actors = new_types ? describe_reads(live, new_reads, hash_of_actor, new_whole_types, new_types) : NULL;
     PyObject *new_ranges = new_actors ? describe_reads(live, live->ranges, followed_range, new_whole_types, new_types) : NULL;
-    /* The fields are outcome, actors, actor_types, whole_types, reads_time, ranges, refusals and is_shared. There
-     * are no refusals, since the only caller was admitted. The answer may be shared unless the query has read its
-     * caller. */
+    /* If a step above has failed, one of these values is NULL, and `make_output` releases the others. */
     PyObject *new_tracked = make_output(&live->tracked, (PyObject *[]){
-        new_outcome, new_actors, new_types, new_whole_types, Py_NewRef(has_read(live, HAS_READ_TIME)),
-        new_ranges ? PyList_AsTuple(new_ranges) : NULL, PyTuple_New(0), PyBool_FromLong(has_read(live, HAS_READ_CALLER) == Py_False),
+        new_outcome,
+        new_actors,
+        new_types,
+        new_whole_types,
+        Py_NewRef(has_read(live, HAS_READ_TIME)),
+        new_ranges ? PyList_AsTuple(new_ranges) : NULL,
+        PyTuple_New(0), /* `refusals`: the only caller was admitted */
+        PyBool_FromLong(has_read(live, HAS_READ_CALLER) == Py_False), /* `is_shared`: other callers may get this answer */
     });
     Py_XDECREF(new_reads);
     Py_XDECREF(new_ranges);
@@ -125,9 +140,11 @@ static PyObject *answer_with_report(const struct command_loop *self, const struc
     const uint8_t *text = buffer;
     /* Encode the report in C. A length of 0 means that C cannot, as for a report that exceeds the buffer. */
     Py_ssize_t length = (Py_ssize_t)codec_encode_within(self->live.report_codec, new_tracked, buffer, sizeof buffer, AS_GIVEN);
-    PyObject *new_text = length ? NULL : PyObject_Vectorcall(self->live.encode, &new_tracked, 1, NULL);
-    if (!length)
+    PyObject *new_text = NULL;
+    if (!length) {
+        new_text = PyObject_Vectorcall(self->live.encode, &new_tracked, 1, NULL);
         text = new_text ? bytes_of(new_text, &length) : NULL;
+    }
     PyObject *new_answer = text ? make_answer(self, execution, STATUS_OK, 0, text, (size_t)length) : NULL;
     Py_XDECREF(new_text);
     Py_DECREF(new_tracked);
@@ -140,10 +157,13 @@ static PyObject *answer_with_report(const struct command_loop *self, const struc
  * no state. */
 static int note_own_actor(const struct command_loop *self, const struct target *target, PyObject *request)
 {
-    PyObject *new_read = PyTuple_Pack(2, target->route->actors->id, asked(&self->live, request, KEY));
-    int done = new_read && (target->is_function ? PySet_Discard : PySet_Add)(self->live.actors, new_read) >= 0;
-    Py_XDECREF(new_read);
-    return done;
+    PyObject *new_read = PyTuple_Pack(2, target->route->actors->id, request_field(&self->live, request, KEY));
+    if (!new_read)
+        return 0;
+    PyObject *reads = self->live.actors;
+    int result = target->is_function ? PySet_Discard(reads, new_read) : PySet_Add(reads, new_read);
+    Py_DECREF(new_read);
+    return result >= 0;
 }
 
 /* Run the guard and the query. Returns (status, id, text), or None to leave it to Python. */
@@ -165,12 +185,14 @@ static PyObject *run_if_admitted(struct command_loop *self, struct target *targe
 /* Describe the query inside a request. Returns 0 to leave the request to Python. */
 static int unwrap_query(const struct live_calls *live, PyObject *request, struct execution *query, struct command *command)
 {
-    int64_t id = natural_number(asked(live, request, MESSAGE_ID)), version = natural_number(asked(live, request, VERSION));
-    PyObject *key = asked(live, request, KEY), *body = asked(live, request, BODY);
-    if ((uint64_t)id > UINT16_MAX || (uint64_t)version > UINT16_MAX || Py_SIZE(key) > UINT16_MAX || Py_SIZE(asked(live, request, OTHER_CALLERS)))
+    int64_t id = natural_number(request_field(live, request, MESSAGE_ID));
+    int64_t version = natural_number(request_field(live, request, VERSION));
+    PyObject *key = request_field(live, request, KEY), *body = request_field(live, request, BODY);
+    int fits_header = (uint64_t)id <= UINT16_MAX && (uint64_t)version <= UINT16_MAX && Py_SIZE(key) <= UINT16_MAX;
+    if (!fits_header || Py_SIZE(request_field(live, request, OTHER_CALLERS)))
         return 0;
     Py_ssize_t caller_bytes = 0;
-    const char *caller = PyUnicode_AsUTF8AndSize(asked(live, request, CALLER), &caller_bytes);
+    const char *caller = PyUnicode_AsUTF8AndSize(request_field(live, request, CALLER), &caller_bytes);
     *command = (struct command){.tag = (uint16_t)id, .version = (uint16_t)version, .key_length = (uint16_t)Py_SIZE(key)};
     *query = (struct execution){
         .command = command,
@@ -178,7 +200,7 @@ static int unwrap_query(const struct live_calls *live, PyObject *request, struct
         .body = (const uint8_t *)PyBytes_AsString(body),
         .body_bytes = (size_t)Py_SIZE(body),
         .caller = {caller, (size_t)caller_bytes},
-        .is_enclosed = 1,
+        .is_enclosed = 1, /* so `run_query` returns (status, id, text), and makes no ANSWER slot */
     };
     return caller != NULL;
 }
@@ -192,28 +214,35 @@ static PyObject *track(struct command_loop *self, const struct execution *execut
     struct execution query;
     struct command command;
     PyObject *instance;
-    uint32_t stamp = (uint32_t)natural_number(asked(live, request, STAMP));
+    /* The stamp names the build that the web server has relied on. A release may have withdrawn the method since. */
+    uint32_t stamp = (uint32_t)natural_number(request_field(live, request, STAMP));
     int is_usual = unwrap_query(live, request, &query, &command) && is_withdrawn(self, command.tag, stamp) == 0;
     struct target *target = is_usual ? reach_for_query(self, &query, &instance) : NULL;
     if (!target)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
     begin_timing(self, target, &query, 1);
 
-    /* While the query runs, the context has a subclass that notes each use of the time and the caller in
-     * `has_read`. Its two slots for reads point to the collections that `report` goes through. */
-    PyTypeObject *context_class = Py_TYPE(self->context); /* the base of `noting_class`, which keeps it */
+    /* While the query runs, the context's class is replaced with a subclass that notes each use of the time and the
+     * caller in `has_read`. Two slots of the context point to the collections that receive the reads. The original
+     * class needs no reference here, since the subclass keeps its base alive. */
+    PyTypeObject *context_class = Py_TYPE(self->context);
     set_class(self->context, live->noting_class);
     set_context_slot(transaction, transaction->reads_at, live->actors);
-    set_context_slot(transaction, live->live_reads_at, asked(live, request, WITH_RANGES) == Py_True ? live->reads : Py_None);
+    int wants_ranges = request_field(live, request, WITH_RANGES) == Py_True;
+    set_context_slot(transaction, live->live_reads_at, wants_ranges ? live->reads : Py_None);
     forget_read(live, HAS_READ_TIME);
     PyObject *new_parts = run_if_admitted(self, target, &query, instance);
     set_context_slot(transaction, live->live_reads_at, Py_None);
     set_context_slot(transaction, transaction->reads_at, Py_None);
     set_class(self->context, context_class);
 
-    PyObject *new_answer = new_parts == Py_None ? Py_NewRef(Py_None) : NULL;
-    if (new_parts && !new_answer && note_own_actor(self, target, request))
-        new_answer = answer_with_report(self, execution, report(live, outcome_of(self, request, new_parts)));
+    PyObject *new_answer = NULL;
+    if (new_parts == Py_None) {
+        new_answer = Py_NewRef(Py_None);
+    } else if (new_parts && note_own_actor(self, target, request)) {
+        PyObject *new_tracked = report(live, outcome_of(self, request, new_parts));
+        new_answer = answer_with_report(self, execution, new_tracked);
+    }
     Py_XDECREF(new_parts);
     PySet_Clear(live->actors);
     PyList_SetSlice(live->ranges, 0, PY_SSIZE_T_MAX, NULL);
@@ -226,17 +255,22 @@ PyObject *answer_live_query(struct command_loop *self, const struct execution *e
         Py_RETURN_NONE;
     const struct message_codec *codec = self->live.request_codec;
     PyObject *new_request = codec ? codec_decode(codec, execution->body, execution->body_bytes) : NULL;
-    PyObject *new_answer = new_request ? track(self, execution, new_request) : PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    PyObject *new_answer = NULL;
+    if (new_request)
+        new_answer = track(self, execution, new_request);
+    else if (!PyErr_Occurred())
+        new_answer = Py_NewRef(Py_None);
     Py_XDECREF(new_request);
     if (new_answer != Py_None)
         return new_answer;
     Py_DECREF(new_answer);
-    /* Calling Python from here lets the batch go on. */
+    /* Python has to answer. Returning None would end the C loop over this batch of queries, so call Python from here. */
     PyObject *new_parts = PyObject_CallMethod(self->executor, "answer_system_query", "iy#", TRACK_QUERY, execution->body,
                                               (Py_ssize_t)execution->body_bytes);
     return new_parts == Py_None ? new_parts : make_answer_from(self, execution, new_parts);
 }
 
+/* Fill in `loop->live` from the dict that `ReadLog.describe` makes. This runs once, when the loop is constructed. */
 int read_live_calls(struct command_loop *loop, PyObject *executor)
 {
     static char *parameters[] = {"reads", "actors", "ranges", "reads_max", "noting_class", "has_read", "whole_types", "follow", "crc32",

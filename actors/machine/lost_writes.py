@@ -42,7 +42,8 @@ def check_query_writes(writes: Logged, actors: Iterable[object]) -> None:
     """Raise if a query has written to a part of one of these actors. A query may write inside a
     plain object."""
     written = {id(owner) for _, owner in writes}
-    for actor in {id(actor): actor for actor in actors}.values():
+    distinct_actors = {id(actor): actor for actor in actors}
+    for actor in distinct_actors.values():
         if changed := _changed_part(actor, written, enters_plain=False):
             raise _query_has_written(changed)
 
@@ -58,8 +59,8 @@ def check_deletions(deletions: Logged, writes: Logged, handler: object) -> None:
     """Raise if an actor was written to after its deletion."""
     last_writes = {id(owner): position for position, owner in sorted(writes, key=_position)}
     for deleted_at, actor in deletions:
-        parts = (id(part) for part in _parts([actor]))
-        written = {part for part in parts if last_writes.get(part, 0) > deleted_at}
+        part_ids = (id(part) for part in _parts([actor]))
+        written = {part_id for part_id in part_ids if last_writes.get(part_id, 0) > deleted_at}
         if written:
             file, line = place_of(line_naming(handler, ["delete"]))
             raise ContextMisuse(
@@ -100,7 +101,7 @@ def store_defaults(answer: object, defaults: list[Default]) -> None:
     exposed = _exposed_ids(answer)
     for mapping, key, value in defaults:
         factory = mapping.default_factory
-        # Such a default begins empty, so the query must have added the items.
+        # These factories make an empty default, so the query must have added any items.
         if factory in (list, set) and value:
             raise _query_has_written("a default of a defaultdict")
         if exposed and not exposed.isdisjoint(_mutable_ids([value])):
@@ -132,14 +133,19 @@ def _parts(
         value = waiting.pop()
         yield value
         is_plain = _is_plain_object(value)
-        if (enters_state or not _native.is_in_state(value)) and (enters_plain or not is_plain):
-            for part in filter(_has_parts, _referents(value)):
-                if id(part) not in seen:
-                    seen.add(id(part))
-                    waiting.append(part)
+        if not enters_state and _native.is_in_state(value):
+            continue
+        if not enters_plain and is_plain:
+            continue
+        for part in filter(_has_parts, _referents(value)):
+            if id(part) not in seen:
+                seen.add(id(part))
+                waiting.append(part)
 
 
 def _has_parts(value: object) -> bool:
+    """Return whether the search enters a value. `has_owner` is true for the objects without a
+    declared type that an actor holds."""
     return isinstance(value, CONTAINERS) or is_record(type(value)) or _native.has_owner(value)
 
 
@@ -162,7 +168,8 @@ def _referents(value: object) -> list[object]:
 
 def may_hold(root: object, written: list[object]) -> bool:
     """Whether the root leads to one of these objects, or is too large to tell."""
-    wanted, found = {*map(id, written)}, [root]
+    wanted = {*map(id, written)}
+    found = [root]
     for value in found:  # The list grows during the loop, which makes the search breadth-first.
         if id(value) in wanted or len(found) + _size_of(value) > SEARCHED_MAX:
             return True

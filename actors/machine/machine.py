@@ -24,7 +24,13 @@ Terms:
   rules.secure_random` keeps the former behavior for entries that were written under an older
   version, since a replay must give the same results.
 - A *quarantined* actor is out of service until an operator steps in (quarantines.py).
-- A *run* is a sequence of slots, one after the other in one buffer.
+- A *slot* is one encoded command, query, reply or event (protocol/slot_layout.py). A *run* is a
+  sequence of slots, one after the other in one buffer.
+- A *build* is one version of the app. A new build may bring *migrations*, which run once.
+
+`apply_entry` is the heart of the file, and `apply_entries` does the same in C. The methods after
+them deal with a change of build, and then with queries (`query`). The rest lets tools observe the
+machine, and writes and restores snapshots.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -188,7 +194,8 @@ class Machine:
         self.preparation: Preparation | None = None
         """The conversion of the state for a build that is expected."""
         state, limits = self.state, limits or self.limits
-        # The App needs ids that the state has not assigned yet.
+        # The log assigns the ids of the App's classes. If the App has a name that the state does
+        # not know yet, assign the missing ids.
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
         self.app = self.app.numbered(state.ids)
@@ -235,8 +242,8 @@ class Machine:
         if kind == EntryKind.TERM_START:
             sweeps.note_jump(state, index, time_ns)
             state.streams.note_term(index, time_ns, self.active_rules)
-            # The session clock is log time less `jumps_ns`, so sessions do not age without a
-            # leader.
+            # Log time jumps forward at an election. Sessions expire by another clock, which is log
+            # time less `jumps_ns`, so that they do not age while there is no leader.
             state.jumps_ns += time_ns - state.time_ns
             lease_grace.note_election(self.app, state, time_ns, self.active_rules)
         elapsed_ns = time_ns - state.time_ns
@@ -271,8 +278,9 @@ class Machine:
         state, rules, executor = self.state, self.active_rules, self._executor
         timers = DueTimers(self.app, state, executor, rules, self.limits.timers_per_entry)
         self.fired = timers.fired
-        # A batch of jobs and the mark of a restore do nothing else. Every other body goes on to the
-        # last line, which handles what has become due.
+        # A TIME entry's body says what else the leader has decided (protocol/time_bodies.py). A
+        # batch of jobs and the mark of a restore return early. Every other body goes on to the last
+        # line, which fires the timers and handles whatever else has become due.
         match body:
             case JobBatch(batch):
                 assert isinstance(executor, TransactionExecutor)
@@ -302,7 +310,8 @@ class Machine:
         is_skipped = (self.state.index, 0) in self._cursor.skips
         former_app = self.app
         activation.change_build(self, kind, body, is_skipped=is_skipped)
-        # Queries come next, and a refused build has left its own rules in place.
+        # Trying out a build sets the process's rules to those of that build, even if it is refused.
+        # Queries may come before the next entry, so set the active rules again now.
         self._executor.begin_entry(self.state.index, self.state.time_ns)
         if self.active_rules.withdrawn_methods_refused and self.state.wills.by_owner:
             cancel_withdrawn_wills(self.state.wills, former_app, self.app, self.active_rules)
@@ -354,15 +363,20 @@ class Machine:
         self.stop_preparing()
         state, rules = self.state, self.active_rules
         record = quarantines.QuarantineRecord.read(body)
-        name, actor = (record.actor_type, record.key), self.app.actor_types.get(record.actor_type)
+        name = record.actor_type, record.key
+        actor = self.app.actor_types.get(record.actor_type)
         indexes = self.indexes if rules.quarantined_unindexed and self.indexes else {}
         index_one(indexes, state, name, adds=False)
         self.unsettled = quarantines.apply(self.app, state, body, rules)
         if rules.admissions_end_with_actor and record.quarantine and not record.rewrites_state:
-            lifetimes.end_admissions(self.app, state, name)  # Some replicas may have deleted it.
+            # Replicas that have diverged may disagree about whether the actor was deleted, which
+            # ends the admissions of its wills. Ending them everywhere makes the replicas agree.
+            lifetimes.end_admissions(self.app, state, name)
         if rules.transactions and actor and record.key in state.actors[actor.id]:
+            # Track the writes to the actor's new objects.
             adoption.adopt(self.app, state, actor, record.key)
-        # An actor that was only read back stays in service.
+        # The entry may only have reloaded the actor from its own bytes. It then stays in service,
+        # and belongs in the indexes again.
         index_one(indexes, state, name, adds=True)
 
     def migrate(
@@ -380,11 +394,15 @@ class Machine:
     def begin_preparing(self, build: bytes, *, may_drop: bool = False) -> Preparation | None:
         """Expect an entry with this build record, unless the state needs no preparation for it."""
         transaction = self._executor.transaction
-        if transaction is None or not (begun := activation.preparation_for(self, build, may_drop)):
+        if transaction is None:
             return None
-        self.preparation = begun
-        transaction.mark_changes(begun.marks)
-        return begun
+        preparation = activation.preparation_for(self, build, may_drop)
+        if not preparation:
+            return None
+        self.preparation = preparation
+        # The actors that commands change from now on have to be converted again.
+        transaction.mark_changes(preparation.marks)
+        return preparation
 
     def prepare_slice(self, actors: int, is_late: Callable[[], bool] = lambda: False) -> None:
         """Convert about this many actors for the expected build, or fewer if time runs out."""
@@ -400,18 +418,25 @@ class Machine:
 
     def note_sole_writer(self, names: bytes) -> None:
         """Record that the snapshot with these build names was written by a replica without peers.
-        Only such a replica records its build at every start. A cluster may have changed Python
-        since it last did."""
+
+        Such a replica records its build at every start, so the state's build says which Python
+        wrote the snapshot. A cluster does not, and may have changed Python since it last recorded
+        one.
+        """
         self._note_writer(names, self.state.build)
 
     def _note_writer(self, names: bytes, otherwise: bytes = b"") -> None:
-        """Record which Python wrote the next entries. Up to cluster version 6, they get the results
-        of that Python, or of the running one if the log does not say which it was."""
-        writer = (
-            None if self.active_rules.pythons_agree else python_of(names) or python_of(otherwise)
-        )
-        if writer != self.state.writer_python:
-            self.state.writer_python = writer
+        """Record which Python wrote the next entries, as `names` says, or else `otherwise`.
+
+        Up to cluster version 6, results could differ between versions of Python. A replay therefore
+        imitates the Python that wrote the entries, unless the log does not say which it was.
+        """
+        if self.active_rules.pythons_agree:
+            python = None
+        else:
+            python = python_of(names) or python_of(otherwise)
+        if python != self.state.writer_python:
+            self.state.writer_python = python
             self.renew_executor()
 
     def name_build(self, record: BuildRecord) -> None:
@@ -435,45 +460,54 @@ class Machine:
     def query(self, slot: bytes | memoryview, index: int) -> bytes:
         """The ANSWER to a QUERY slot, from the state as it is; `index` goes into the answer.
 
-        With tag 0 it is a system request, or with version 0 too an inspection: the body names an
-        actor type, and the answer is JSON.
+        C answers the common case. Otherwise Python refuses a malformed slot, or a method that a
+        release has withdrawn from the web. It then goes by the slot's *tag*, the message id:
 
-        The routes, in order: C answers the common case. Otherwise a malformed slot or a withdrawn
-        method is refused, and then the tag, which is the message id, decides.
+        - The tag 0 with a version is a request for the machine itself, and the version is its
+          number.
+        - The tag 0 without one is an inspection: the body names an actor type, and the answer is
+          JSON.
+        - Any other tag is a query of the app.
         """
-        # C cannot tell a guard's request for the time from a query's.
+        # C cannot tell a guard's request for the time from a query's, so Python has to answer while
+        # the time is hidden only from guards (clock/read_time.py).
         may_use_c = not self._executor.read_time.is_hidden_from_guards_only
-        if may_use_c and (native := self._commands.answer(slot, index)):
-            return native
+        if may_use_c and (answer_from_c := self._commands.answer(slot, index)):
+            return answer_from_c
         slot = bytes(slot)
-        length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
-        # `asks` packs the web server's stamp (withdrawn_methods.py), and the length of a caller's
-        # name at the end of the slot. This repeats `stamp_in` and `caller_bytes_in` of
-        # slot_layout.h.
-        stamp = asks & STAMP_BITS if asks & STAMPED else 0
-        caller_length = asks & ~(CALLER_FOLLOWS | stamp) if asks & CALLER_FOLLOWS else 0
-        body_at, end = COMMAND.size + key_length, length - caller_length
-        if not body_at <= end <= length <= len(slot):
+        length, _, tag, session, request, packed, key_length, version = COMMAND.unpack_from(slot)
+        # After its header, the slot has the actor's key, the body, and the caller's name, if any.
+        # `packed` has the length of that name, and the web server's *stamp*, which names the build
+        # that the server has relied on (withdrawn_methods.py). This repeats `stamp_in` and
+        # `caller_bytes_in` of slot_layout.h.
+        stamp = packed & STAMP_BITS if packed & STAMPED else 0
+        caller_length = packed & ~(CALLER_FOLLOWS | stamp) if packed & CALLER_FOLLOWS else 0
+        body_at = COMMAND.size + key_length
+        caller_at = length - caller_length
+        if not body_at <= caller_at <= length <= len(slot):
             status, id, body = Status.BAD_REQUEST, 0, REFUSALS[Status.BAD_REQUEST]
         elif is_withdrawn(self.app, self.state, tag, stamp):
             status, id, body = Status.UNKNOWN_MESSAGE, 0, WITHDRAWN
         elif tag == SYSTEM and version:
+            request_body = slot[body_at:caller_at]
             status, id, body = system.answer(
-                self.app, self.state, self._executor, version, slot[body_at:end], is_query=True
+                self.app, self.state, self._executor, version, request_body, is_query=True
             )
         elif tag == 0:
-            name = slot[body_at:end].decode("utf-8", "replace")
+            name = slot[body_at:caller_at].decode("utf-8", "replace")
             bytes_max = self.active_limits.reply_bytes_max
             key = slot[COMMAND.size : body_at]
             status, id, body = inspection.inspect(self.app, self.state, name, key, bytes_max)
         else:
             key = slot[COMMAND.size : body_at]
-            caller = slot[end:length].decode("utf-8", "replace")
+            caller = slot[caller_at:length].decode("utf-8", "replace")
             status, id, body = self._executor.run_query(
-                tag, version, key, slot[body_at:end], caller
+                tag, version, key, slot[body_at:caller_at], caller
             )
-        answer, version = SlotType.ANSWER, self.app.versions.get(id, 0)
-        return reply_slot(answer, id, session, request, (index, 0), Status(status), body, version)
+        reply_version = self.app.versions.get(id, 0)
+        return reply_slot(
+            SlotType.ANSWER, id, session, request, (index, 0), Status(status), body, reply_version
+        )
 
     def answer_queries(
         self,
@@ -484,7 +518,9 @@ class Machine:
     ) -> tuple[bytes, int, BaseException | None]:
         """Answer the fast-path queries at the start of a run, until the size or the time is reached.
 
-        `watch` is a word, the value that it has while a query runs, and a buffer for that query.
+        `watch` lets the supervisor see a query that hangs. It has a word of shared memory, the
+        value that the word has while a query runs, and a buffer that receives a copy of that query.
+
         Returns the answers, the offset of the first unanswered slot, and what that slot raised.
         """
         return self._commands.answer_queries(run, self.state.index, watch, bytes_max, due_ns)
@@ -582,15 +618,18 @@ class Machine:
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
         """The actor whose effect, imported command or job ran at a recent position, if any."""
-        recent = reversed(self._executor.indirect)
-        found = next(((route, key) for at, route, key in recent if at == (index, ordinal)), None)
-        return found or self._job_steps.actor_at(index, ordinal)
+        for position, route, key in reversed(self._executor.indirect):
+            if position == (index, ordinal):
+                return route, key
+        return self._job_steps.actor_at(index, ordinal)
 
     def refused_line(self, index: int, ordinal: int) -> str:
         """What to append to the failure at a recent position: the line of the call that was
         refused, if one was. It is not part of the state."""
-        recent = reversed(self._executor.refused_lines)
-        return next((f"; {line}" for at, line in recent if at == (index, ordinal)), "")
+        for position, line in reversed(self._executor.refused_lines):
+            if position == (index, ordinal):
+                return f"; {line}"
+        return ""
 
     def check_calls(self, checks: bool) -> None:
         """Turn the checks of handlers' calls and nested values on or off, regardless of the log.

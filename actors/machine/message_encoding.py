@@ -1,4 +1,14 @@
-"""The encoders of what a handler sends, emits or returns, for whatever C does not write."""
+"""The encoders of what a handler sends, emits or returns, for whatever C does not write.
+
+Encoding can silently change a value, so some classes of message get a check as well:
+
+- A field that declares a *record*, such as a dataclass, may hold an instance of a subclass. A
+  message for a method is then refused. A reply or an event is *reduced* to the declared class.
+- The receiver may decode an enum or a record as one of another class. Such a *mistaken* value is
+  refused.
+
+The logs of older cluster versions lack some of these checks, which the `rules` say.
+"""
 
 from collections.abc import Iterable
 from functools import partial
@@ -52,8 +62,9 @@ class HandlerEncoders:
 
     def for_all(self) -> Encode:
         """Encodes any value."""
-        of_class, of_others = self._by_class.get, partial(encode, form_of=self._form_of)
-        return lambda message: of_class(type(message), of_others)(message)
+        encoder_of = self._by_class.get
+        general_encoder = partial(encode, form_of=self._form_of)
+        return lambda message: encoder_of(type(message), general_encoder)(message)
 
     def for_only(self, classes: Iterable[type]) -> Encode:
         """Return an encoder for just these classes. This saves a call if they share one encoder, as
@@ -62,9 +73,11 @@ class HandlerEncoders:
         return encoders.pop() if len(encoders) == 1 else self.for_all()
 
     def _encoder(self, cls: type) -> Encode:
+        """Return the encoder in Python for one class, with the checks that the class needs."""
         encode = unchecked = encoder(cls, self._form_of)
-        if "__record_types__" in vars(cls):
-            encode = partial(_encode_passed if cls in self._passed else _encode_reduced, encode)
+        if "__record_types__" in vars(cls):  # Some field of the class may hold a record.
+            handle_subclasses = _encode_passed if cls in self._passed else _encode_reduced
+            encode = partial(handle_subclasses, encode)
         # A boxed reply, which wraps a plain method's return value, was checked when its method
         # returned.
         if self._refuses_mistaken and not is_boxed(cls) and may_be_mistaken(cls):
@@ -95,7 +108,7 @@ def _encode_reduced(encode: Encode, message: object) -> bytes:
         return body
     refuse_emptied(message, WrongValue)
     reduced = without_subclasses(message)
-    # Ask about the instances, which are the same on each replica. The subclasses that a process has
-    # loaded are not.
+    # Decide by whether this message holds an instance of a subclass, which is the same on each
+    # replica. Which subclasses a process has loaded may differ.
     is_reduced = reduced is not message and holds_subclass(message)
     return encode(reduced) if is_reduced else body

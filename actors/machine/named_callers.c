@@ -22,6 +22,7 @@ static uint16_t id_named(const struct command_loop *self, struct byte_run name)
     struct key key;
     make_key(&key, KEY_BYTES, name.bytes, (uint32_t)name.length);
     const struct record *record = hash_table_find(items_of(self->ids_by_name), &key);
+    /* A Table stores a small integer shifted left by one bit, which tells it from a pointer. */
     return record ? (uint16_t)(record->value >> 1) : 0;
 }
 
@@ -38,6 +39,8 @@ struct target *target_of_call(struct command_loop *self, const struct for_caller
     return target && has_key_type(target, call->key_type) ? target : NULL;
 }
 
+/* Describe the message inside an AskAs or a QueryAs in `inner`, with its header in `command`. Returns its *target*, which
+ * has what is needed to run that message id, or NULL to leave the request to Python. */
 struct target *unwrap(struct command_loop *self, const struct execution *wrapper, struct execution *inner, struct command *command)
 {
     struct for_caller call = {0};
@@ -102,7 +105,8 @@ int run_system_request(struct command_loop *self, const struct execution *execut
     struct command command;
     PyObject *new_caller = NULL;
     uint16_t number = execution->command->version;
-    if ((number == LEASE_EFFECT || number == FINISH_EFFECT) && may_run_inner(self, number, has_skips) && !self->slow) {
+    int is_from_worker = number == LEASE_EFFECT || number == FINISH_EFFECT;
+    if (is_from_worker && may_run_inner(self, number, has_skips) && !self->slow) {
         stopwatch_enter(stopwatch_of(self), ACTIVITY_SYSTEM);
         int done = run_worker_request(self, execution);
         if (done != LEFT_TO_PYTHON)

@@ -14,6 +14,12 @@
  * does something else. A table of that size may move while a handler runs, so no pointer into it can be kept.
  * Instead, a block of commands takes all steps at once, and waits for its lines in parallel.
  *
+ * `prefetch_actors` takes the same steps for a list of keys.
+ *
+ * A *lookup* is one guessed access: a table and the hash of a key. Each of `fetch_cells`, `fetch_records`,
+ * `fetch_objects` and `fetch_fields` takes one step for a group of lookups. The commands are *slots*, which follow each
+ * other in the buffer `slots`, and a command's *target* has what is known about its message id.
+ *
  * Invariant: nothing is changed and no Python runs, so a wrong guess only costs time.
  */
 #include "command_loop.h"
@@ -47,6 +53,7 @@ static const struct hash_table *table_at(PyObject *object, const struct table_pa
     return object && PyObject_TypeCheck(object, table_type) ? items_of(object) : NULL;
 }
 
+/* Make `tables` list the large Tables of the actor with this key, unless it does already. */
 static void find_tables(struct actor_tables *tables, const struct target *target, const uint8_t *key, uint16_t length)
 {
     if (tables->target == target && tables->key_length == length && are_equal(tables->key, key, length))
@@ -60,6 +67,7 @@ static void find_tables(struct actor_tables *tables, const struct target *target
     }
 }
 
+/* Add a lookup if there is room. `actors` is NULL unless the table's values are actors, whose fields are then fetched. */
 static void add_lookup(struct lookups *lookups, const struct hash_table *table, uint64_t hash, const struct actors *actors)
 {
     if (lookups->count < PREFETCH_LOOKUPS_MAX)
@@ -206,13 +214,16 @@ static inline __attribute__((always_inline)) void fetch_fields(const struct look
         if (!actor)
             continue;
         /* The slots follow the object's header. If the actor keeps its key, that is in the first slot. */
-        void **slot = (void **)(actor + 1) + (lookup->actors->keeps_key && !with_keys);
+        void **slot = (void **)(actor + 1);
+        if (lookup->actors->keeps_key && !with_keys)
+            slot++;
         void **end = (void **)((char *)actor + ((struct type_object *)Py_TYPE(actor))->instance_bytes);
         for (int count = 0; count < FIELDS_MAX && slot < end; count++, slot++)
             __builtin_prefetch(*slot);
     }
 }
 
+/* Fetch the actors of the next commands from the offset `at` on. Returns the offset at which to call this again. */
 size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes)
 {
     struct lookups lookups;
@@ -222,7 +233,7 @@ size_t prefetch_block(struct command_loop *self, const uint8_t *slots, size_t at
         const struct hash_table *table = command.target ? items_of(command.target->instances) : NULL;
         if (table && table->count >= MEDIUM_ACTORS_MIN && !is_large(table))
             add_actor(&lookups, &command);
-        else if (!number) /* the next commands are probably alike */
+        else if (number == 0) /* the first command needs nothing, and the next ones are probably alike, so skip some */
             return at + SLOTS_AHEAD_BYTES;
         at += command.slot_bytes;
     }
@@ -256,9 +267,10 @@ Py_ssize_t prefetch_actors(const struct actors *actors, PyObject *keys, Py_ssize
 void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes)
 {
     struct lookups *stages = ahead->stages;
-    /* A large table has freed its memory since the last step, so the pointers in the pipeline may dangle. */
-    for (size_t at = 0; ahead->released != large_tables_released && at < PREFETCH_STAGES; at++)
-        stages[at].count = 0;
+    /* If a large table has freed its memory since the last step, the pointers in the pipeline may dangle. */
+    if (ahead->released != large_tables_released)
+        for (size_t at = 0; at < PREFETCH_STAGES; at++)
+            stages[at].count = 0;
     ahead->released = large_tables_released;
     /* The first call takes enough steps to fill the pipeline, and each later call takes one. */
     do {

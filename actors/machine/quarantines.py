@@ -133,23 +133,28 @@ def apply(app: App, state: State, body: bytes, rules: Rules) -> list[QuarantineR
     if record.dropped:
         _adopt_page(state, (record.actor_type, record.key), record.dropped)
         return []
+    # A fingerprint is a hash of all actors of one type, by which the rollback of a release sees
+    # whether any was written. After a divergence, replicas might not agree on that.
     for id in state.fingerprints:
         if id == record.actor_type or record.quarantine is None:
             state.fingerprints[id] = UNKNOWN_FINGERPRINT
     if record.is_first:
-        state.digest = crc32(body)
+        state.digest = crc32(body)  # The same value on all replicas, whatever theirs was.
     actor = app.actor_types.get(record.actor_type)
     if actor is None or record.quarantine is None:
         return []
     if record.rewrites_state:
         _rewrite(actor, state, record.key, record.quarantine)
         return []
-    instances, name = state.actors.setdefault(actor.id, Table()), (actor.id, record.key)
+    instances = state.actors.setdefault(actor.id, Table())
+    name = actor.id, record.key
     quarantine = record.quarantine
+    # Older cluster versions have no pages, and make the replicas agree by discarding the items.
     if not rules.debts_outlast_cleanups:
         state.timers.forget_dropped_of(name)
     state.first_events.remove(name)  # Replicas may disagree about whether it was ever deleted.
-    # Move the actor to the end, since it may not have existed on every replica.
+    # The actor may not exist on every replica, and the order of a Table is part of the state. So
+    # each replica removes the actor, or makes a blank one, and then adds it at the end.
     instance = instances.pop(record.key, None)
     if instance is None:
         state.actors_count += 1
@@ -163,7 +168,7 @@ def apply(app: App, state: State, body: bytes, rules: Rules) -> list[QuarantineR
         except Exception:  # noqa: BLE001 (another build has taken effect, and cannot read it)
             quarantine = evolve(quarantine, code=str(Code.DIFFERENT_STATES))
     instances[record.key] = instance
-    state.quarantined.pop(name, None)
+    state.quarantined.pop(name, None)  # The quarantine moves to the end too.
     state.quarantined[name] = quarantine
     return _own_records(actor, state, record.key, rules) if record.is_first else []
 
@@ -181,9 +186,8 @@ def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> boo
     """Replace an actor with its deserialized bytes. Returns whether that succeeded."""
     try:
         with more_depth():
-            [instances[key]] = actor.decode_states(
-                actor.version, actor.encode_state(instances[key])
-            )
+            [restored] = actor.decode_states(actor.version, actor.encode_state(instances[key]))
+            instances[key] = restored
     except MemoryError:
         raise
     except Exception:  # noqa: BLE001 (whatever the handler left behind)
@@ -206,7 +210,8 @@ def _own_records(
 
 
 def _pages_of(items: list[Dropped], bytes_max: int) -> Iterator[DroppedPage]:
-    """Pages that cover all ids, even if there is no item: another replica may have one."""
+    """Split an actor's dropped items into pages. Together the pages cover all timer ids, even if
+    there is no item here, since another replica may have one that has to be removed."""
     first_id, used_bytes = 0, 0
     listed: list[Dropped] = []
     too_large: list[int] = []
@@ -214,7 +219,7 @@ def _pages_of(items: list[Dropped], bytes_max: int) -> Iterator[DroppedPage]:
         size_bytes = len(encode_body(item))
         fits = size_bytes <= bytes_max
         if not fits:
-            size_bytes = len(encode_body(item.timer.id))
+            size_bytes = len(encode_body(item.timer.id))  # Only its id goes into the page.
         if used_bytes + size_bytes > bytes_max:
             yield DroppedPage(first_id, item.timer.id, (*listed,), (*too_large,))
             first_id, used_bytes, listed, too_large = item.timer.id, 0, [], []
@@ -241,10 +246,10 @@ def _with_state(
     """The record with the state of an actor that is quarantined for divergence; None if this
     state cannot be put into the log."""
     quarantine, instance = state.quarantined[actor.id, key], state.actors[actor.id][key]
-    stored = ActorCodec(actor)
-    if quarantine.code != Code.DIFFERENT_STATES or stored.large(instance):
+    codec = ActorCodec(actor)
+    if quarantine.code != Code.DIFFERENT_STATES or codec.large(instance):
         return None
-    if not survives_serialization(stored, instance):
+    if not survives_serialization(codec, instance):
         return None
     encoded = actor.encode_state(instance)
     if len(encoded) > STATE_BYTES_MAX:
@@ -299,7 +304,8 @@ def end_all(state: State) -> int:
 
 
 def keep_all(state: State) -> None:
-    """Keep all present quarantines when this file's rules take effect, since it is unknown whether
-    older quarantines may end."""
+    """Mark all present quarantines so that no new build lifts them. This is for the first cluster
+    version in which builds lift quarantines, since older ones do not say whether a state was
+    lost."""
     for name, quarantine in state.quarantined.items():
         state.quarantined[name] = evolve(quarantine, code=str(Code.BEFORE_RULES))

@@ -47,7 +47,8 @@ static void answer_all(struct command_loop *self, struct query_loop *loop)
     uint64_t *running = loop->running.buf;
     for (size_t count = 0, length; (length = next_length(loop)); count++) {
         const uint8_t *slot = (const uint8_t *)loop->run.buf + loop->at;
-        if (count % PREFETCH_COMMANDS == 0 && (count || slot_padded(length) < (size_t)loop->run.len))
+        int is_alone = count == 0 && slot_padded(length) >= (size_t)loop->run.len; /* then there is nothing to fetch ahead */
+        if (count % PREFETCH_COMMANDS == 0 && !is_alone)
             prefetch(self, &ahead, loop->run.buf, (size_t)loop->run.len);
         memcpy(loop->copy.buf, slot, length);
         __atomic_store_n(running, loop->querying, __ATOMIC_RELEASE);
@@ -55,6 +56,7 @@ static void answer_all(struct command_loop *self, struct query_loop *loop)
         if (!new_answer)
             return;
         __atomic_store_n(running, 0, __ATOMIC_RELEASE);
+        /* None means that the query needs Python. */
         int appended = new_answer != Py_None &&
                        fifo_append(&loop->answers, (uint8_t *)PyBytes_AsString(new_answer), (size_t)Py_SIZE(new_answer));
         if (appended)
@@ -68,6 +70,8 @@ static void answer_all(struct command_loop *self, struct query_loop *loop)
     }
 }
 
+/* Implement `Machine.answer_queries`. Returns the answers, the offset of the first unanswered slot, and the exception
+ * that this slot has raised, or None. */
 PyObject *answer_queries(PyObject *object, PyObject *arguments)
 {
     struct command_loop *self = (struct command_loop *)object;

@@ -1,8 +1,9 @@
 """Chooses the next batch of the running jobs: short enough that other clients hardly wait, and with no
 visits while an exporter is far behind.
 
-A *batch* is one log entry with a number of *steps* for each of some jobs. A step visits one actor,
-or calls a job's final method. A *hold* keeps the events that an exporter has not read yet.
+A *job* sends one command to many actors. A *batch* is one log entry with a number of *steps* for
+each of some jobs. A step *visits* one actor, or calls a job's final method. A *hold* keeps the
+events that an exporter has not read yet, and its limit is on their size.
 
 Nothing here is state. The leader writes its choice into the log, so it may depend on a clock.
 
@@ -32,15 +33,16 @@ PACE_MAX = 480
 """The most steps in a batch, however cheap they have been. A batch cannot end early, so this is how
 many slow visits a client waits for when expensive actors follow cheap ones."""
 BATCH_JOBS_MAX = 32
-"""The most jobs in a batch, which keeps an offer under a kilobyte."""
+"""The most jobs in a batch, so that the plan which is offered to consensus stays under a
+kilobyte."""
 FIRST_STEPS = 4
 """The size of the first batch of a command, whose cost is not known yet."""
 CHANGE_MAX = 2
 """The largest factor by which one batch changes an estimate. A slow batch may only have lost its
 CPU core, or met unusual actors."""
 OVERRUN_MAX = 4
-"""The most that a batch like the last one may overrun. An estimate always rises far enough for
-this, despite CHANGE_MAX."""
+"""The most by which a batch like the last one may exceed its new estimate. After a very slow batch,
+this makes the estimate rise by more than CHANGE_MAX."""
 HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
 UNLIMITED_SHARE_BYTES = 64 << 20
@@ -67,8 +69,9 @@ def awaited_hold(state: State, memory_percent: int) -> str | None:
         is_forgotten = hold.bytes_max == NO_LIMIT and state.clock_ns - hold.renewed_ns > SILENT_NS
         if is_forgotten and memory_percent < SHORT_MEMORY_PERCENT:
             continue
-        room = _share_of(hold)
-        if not hold.dropped and kept.size_bytes > room and kept.bytes_after(hold.position) > room:
+        share = _share_of(hold)
+        # The size of all kept events is a cheap upper bound for those that this hold keeps.
+        if not hold.dropped and kept.size_bytes > share and kept.bytes_after(hold.position) > share:
             return name
     return None
 
@@ -117,17 +120,19 @@ class Pacer:
             self._app = app
             self.forget()
         holds = waits.state.streams.holds.values()
-        hold_shares = [*map(_share_of, holds)]
+        hold_shares = [_share_of(hold) for hold in holds]
         bytes_max = min([BATCH_BYTES, *hold_shares])
         awaits_exporter = awaited_hold(waits.state, memory_percent) is not None
 
-        def is_held(job: StoredJob) -> bool:
-            return bool(job.waiting) and (awaits_exporter or (must_free and not _frees(app, job)))
+        def must_wait(job: StoredJob) -> bool:
+            if not job.waiting:  # It has no actors left to visit.
+                return False
+            return awaits_exporter or (must_free and not _frees(app, job))
 
         plan = Plan()
         output_bytes = 0.0
         filled = 0.0  # The part of the batch that is taken, from 0 to 1.
-        for job in _in_turn(waits, is_held):
+        for job in _in_turn(waits, must_wait):
             cost = self._cost_of(job)
             # `pace` is how many of this job's steps would fill a whole batch.
             pace = max(1, min(BATCH_NS / cost.time_ns, bytes_max / cost.output_bytes, PACE_MAX))
@@ -136,7 +141,8 @@ class Pacer:
                 break
             plan.batch.append((job.id, steps))
             plan.time_ns += steps * cost.time_ns
-            if job.id in self._job_costs:  # Only one batch is risked on a guess.
+            # A job that has not been measured gets one copy, since its cost is only a guess.
+            if job.id in self._job_costs:
                 plan.copies_max = ceil(job.steps_left / steps)
             output_bytes += steps * cost.output_bytes
             filled += steps / pace
@@ -192,21 +198,24 @@ class Pacer:
         return self._job_costs.get(job.id, guess)
 
 
-def _in_turn(waits: Waits, is_held: Callable[[StoredJob], bool]) -> Iterator[StoredJob]:
-    """Yield the jobs in the order for a batch that finishes each job before the next. The later
-    runs of a schedule can then follow in the same batch. Otherwise small jobs would need a commit
-    each."""
+def _in_turn(waits: Waits, must_wait: Callable[[StoredJob], bool]) -> Iterator[StoredJob]:
+    """Yield the jobs that a batch may take, in order.
+
+    The jobs of one schedule form a queue, in which each waits for the earlier runs to end. The
+    caller asks for another job only if the batch finishes the last one. So the jobs that are queued
+    behind that one can follow in the same batch. Otherwise small jobs would need a commit each.
+    """
     jobs = waits.state.jobs
     planned = set[int]()
     for job in waits.ready_jobs():
-        if is_held(job):
+        if must_wait(job):
             continue
         yield job
         planned.add(job.id)
         for queued in jobs.queues.get(job.schedule, ()):
             if queued.id in planned:
                 continue
-            if not jobs.awaits_earlier_run(queued) or is_held(queued):
+            if not jobs.awaits_earlier_run(queued) or must_wait(queued):
                 break
             yield queued
             planned.add(queued.id)

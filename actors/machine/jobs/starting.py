@@ -1,9 +1,18 @@
 """Makes a job from the arguments of `context.for_each`. It joins the state when its command
 commits.
 
+    context.for_each(Bet.pay(winner), market=self.key, then=Market.settled())
+
+A *job* sends one command to each actor that matches its filters, which is called a *visit*. Its
+*final method*, `then`, runs after the last visit. `JobStarter.new_job` is the way in, and most of
+the rest refuses a job that could not do what its author means.
+
 A *backfill* is a job that a migration has started, directly or through another backfill. A *debt*
 is a job that has ended with work undone. A job keeps its actors' keys in *runs*, which are encoded
 groups of keys.
+
+The *rules* are the flags of the active cluster version. An old log must replay as it first ran, so
+a check behind `rules.x` is left out under the versions from before that check existed.
 """
 
 import sys
@@ -65,16 +74,16 @@ class JobStarter:
 
         It checks the arguments, finds the keys of all actors that match at this moment, and then
         records where the job comes from. A job on a base class has one command for each subclass.
-        `number` is the position of a command, and each run of keys begins with a mark of its
-        number.
         """
-        commands = self._for_each_class(command)
+        commands = self._command_per_class(command)
         routes = [self._route_of(each, "its command") for each in commands]
         _check_has_actors(routes[0], filters)
         self._check_room()
-        calls = [self._stored(route, each) for route, each in zip(routes, commands, strict=True)]
+        calls = [
+            self._stored_call(route, each) for route, each in zip(routes, commands, strict=True)
+        ]
         final_call, final_key = self._final_call(then)
-        matches = [self._matches(route.actor, filters) for route in routes]
+        matches = [self._matching_keys(route.actor, filters) for route in routes]
 
         job = StoredJob(
             id=self.state.timers.reserve(self.position, self.rules),
@@ -86,9 +95,10 @@ class JobStarter:
             total=0,
             waiting=[],
         )
-        for number, (count, runs) in enumerate(matches):
+        # Each run of keys begins with a mark that says which of the commands is for those actors.
+        for command_number, (count, runs) in enumerate(matches):
             job.total += count
-            job.waiting += [job.mark(number) + run for run in runs]
+            job.waiting += [job.mark(command_number) + run for run in runs]
         if filters:
             self._check_overtakes_no_backfill()
             _count_quarantined(job, self.state, self.rules)
@@ -103,8 +113,10 @@ class JobStarter:
         """Refuse a backfill whose filters would be applied before an earlier backfill of the same
         migration has run.
 
-        Backfills run in their order, but filters are applied at once. The judge of a release
-        (releases/judging/migration_rules.py) sees only the backfills of other migrations.
+        Backfills run one after the other, but a job's filters are applied when it is started. So
+        they would see the actors as they were before the earlier backfill. Between different
+        migrations, a release is refused for this (releases/judging/migration_rules.py). Within one
+        migration, it shows only here.
         """
         if not self.rules.lost_work_noticed or self.running_job is not None:
             return
@@ -117,8 +129,9 @@ class JobStarter:
             )
 
     def _mark_run(self, job: StoredJob) -> None:
-        """Record which firing of a timer or a schedule the job belongs to. That is called a run
-        too, but has no keys. A job that another job starts inherits that job's run."""
+        """Record which firing of a timer or a schedule the job belongs to. A job that another job
+        starts inherits it. Such a firing is called a *run* too, and is unrelated to a run of
+        keys."""
         if timer := self.running_timer:
             job.schedule = timer_jobs.schedule_of(timer)
             job.run_ns = timer_causes.due_ns_of(timer)
@@ -139,11 +152,16 @@ class JobStarter:
             job.migration_id = parent.migration_id
             job.ancestor_id = parent.backfill_rank
 
-    def _for_each_class(self, command: object) -> list[object]:
+    def _command_per_class(self, command: object) -> list[object]:
         """Return one command for each class that the job visits. A base that the App does not list
         stands for its subclasses, as it does in `find`."""
+        # The message of a method has `__method__`, which begins with the class that it was called
+        # on.
         owner, _ = getattr(command, "__method__", (None, ""))
-        if not isinstance(owner, type) or not (subclasses := self.subclasses_of(owner)):
+        if not isinstance(owner, type):
+            return [command]
+        subclasses = self.subclasses_of(owner)
+        if not subclasses:
             return [command]
         subclasses.sort(key=lambda cls: self.app.actor_type(cls).id)
         return [as_inherited(command, cls) for cls in subclasses]
@@ -173,6 +191,7 @@ class JobStarter:
         return route
 
     def _check_room(self) -> None:
+        """Raise if too many jobs are running, or too many debts are waiting."""
         if self.running_timer and self.rules.jobs_follow_runs:
             timer_jobs.check_room(self.state.jobs, self.running_timer)
         running = len(self.state.jobs.running)
@@ -184,26 +203,29 @@ class JobStarter:
 
     def _final_call(self, then: object) -> tuple[StoredCall | None, bytes]:
         """Return the call of the final method, and the key of the actor that gets it."""
-        # In `for_each(Bet.pay(), then=self.finish())`, the method has already run and returned None.
+        # `then=None` means no final method, unless it comes from a mistake like
+        # `then=self.finish()`. That runs the method at once and passes its result, None, which
+        # `_route_of` refuses below.
         has_run = self.rules.lost_work_noticed and _native.has_just_called()
         if then is NoFinalMethod or (then is None and not has_run):
             return None, NO_KEY
         then = as_inherited(then, self.actor.cls)
         route = self._route_of(then, "`then`")
         if route.actor.is_keyless:
-            return self._stored(route, then), NO_KEY
+            return self._stored_call(route, then), NO_KEY
         if route.actor is not self.actor:
             raise ContextMisuse(
                 f"for_each: `then` is {route.method.name}; give a method of the actor that starts the "
                 "job, or a function"
             )
-        call = self._stored(route, then)
+        call = self._stored_call(route, then)
+        # If the handler has deleted its own actor, the final method has no actor to run on.
         is_deleted = self.key not in self.state.actors[self.actor.id]
         if is_deleted and self.rules.jobs_accounted:
             return None, NO_KEY
         return call, self.key
 
-    def _stored(self, route: Route, message: object) -> StoredCall:
+    def _stored_call(self, route: Route, message: object) -> StoredCall:
         """Encode a message for the job to keep, and check that it can be decoded again."""
         body = self.encode(message)
         try:
@@ -215,13 +237,15 @@ class JobStarter:
             raise Undecodable(f"{name} was sent with a wrong value: {error}") from error
         return StoredCall(route.actor.id, route.message_id, route.versions.current, body)
 
-    def _matches(self, actor: ActorType, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
+    def _matching_keys(self, actor: ActorType, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
+        """Check the filters, and return how many actors match them, and the runs of their keys. The
+        lookup is that of `find`, so its errors are reworded for `for_each`."""
         if self.rules.jobs_accounted:
             _check_no_paging(actor, filters)
         if self.rules.lost_work_noticed:
             _check_none_can_match(actor, filters)
         try:
-            return _matching(self.lookup_of(actor.cls), filters)
+            return _look_up_keys(self.lookup_of(actor.cls), filters)
         except ContextMisuse as error:
             problem = problem_of_lookup(str(error))
             if problem is None:
@@ -252,7 +276,7 @@ def _check_none_can_match(actor: ActorType, filters: dict[str, Any]) -> None:
     job that visits nobody looks like a success."""
     for name, domain in actor.domains.items():
         is_never_none = NoneType not in domain.classes and None not in domain.choices
-        if is_never_none and filters.get(name, ...) is None:
+        if is_never_none and name in filters and filters[name] is None:
             raise ContextMisuse(
                 f"for_each: {domain.where} is never None, so the job would visit nobody: pass a "
                 "value, or leave the filter out"
@@ -268,7 +292,9 @@ def _check_has_actors(route: Route, filters: dict[str, Any]) -> None:
 
 
 def _count_quarantined(job: StoredJob, state: State, rules: Rules) -> None:
-    """Count each quarantined actor as failed, since replicas may disagree about whether it matches."""
+    """Count each quarantined actor of the job's types as a failed visit. Such an actor is out of
+    service and may differ between replicas, so they might disagree about whether it matches."""
+    # The number of the job's command for each actor type.
     numbers = {call.actor_type: number for number, call in enumerate(job.commands)}
     actors = sorted((id, key) for id, key in state.quarantined if id in numbers)
     job.unexamined = len(actors)
@@ -280,14 +306,14 @@ def _count_quarantined(job: StoredJob, state: State, rules: Rules) -> None:
         job.unexamined_keys = [job.write_run(numbers[id], [key]) for id, key in actors]
 
 
-def _matching(lookup: Lookup, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
+def _look_up_keys(lookup: Lookup, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
     """Return how many actors match, and the runs of their keys. If the table or an index has exactly
     those actors, none is examined, and so their number has no limit."""
     actor = lookup.actor
     if not filters:
         instances = lookup.state.actors[actor.id]
         return len(instances), runs_of(instances)
-    if path := lookup.exact_path(filters):
+    if path := lookup.exact_path(filters):  # Ranges of an index have exactly these actors.
         runs: list[bytes] = []
         for _, start, end in path.ranges:
             runs += path.index.key_runs(start, end, RUN_KEYS)

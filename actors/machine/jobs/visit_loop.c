@@ -17,8 +17,8 @@ struct visits_of_job {
     unsigned short message_id;
     PyObject *body, *decode, *keys; /* the encoded message, the function that decodes it, and the list of keys */
     PyObject *shared_message; /* owned; NULL if each visit decodes its own */
-    PyObject *waiting; /* a list, which a cancellation empties */
-    PyObject *deleted; /* `Jobs.deleted` */
+    PyObject *waiting; /* the list of the job's remaining keys, which a cancellation empties */
+    PyObject *deleted; /* `Jobs.deleted`: a Table of the actors that were deleted while jobs were running */
     Py_ssize_t timers_ceiling; /* no visit begins while there are more timers */
 };
 
@@ -45,8 +45,10 @@ static void prefetch_visits(const struct visits_of_job *job, Py_ssize_t first)
         make_key(&keys[at], KEY_BYTES, bytes, length);
         __builtin_prefetch(&table->cells[keys[at].hash & table->mask]);
     }
-    for (Py_ssize_t at = 0; at < count; at++)
-        __builtin_prefetch(records[at] = hash_table_guess(table, keys[at].hash));
+    for (Py_ssize_t at = 0; at < count; at++) {
+        records[at] = hash_table_guess(table, keys[at].hash);
+        __builtin_prefetch(records[at]);
+    }
     for (Py_ssize_t at = 0; at < count; at++)
         if (records[at])
             __builtin_prefetch(object_in(records[at]->value), 1);
@@ -70,6 +72,7 @@ static PyObject *decode_message(const struct visits_of_job *job)
 static int is_shareable(const struct route *route, PyObject *message)
 {
     const struct message_codec *codec = route->codec;
+    /* An "unpacking" call passes the message's fields as arguments, so the handler never gets the message itself. */
     if (Py_TYPE(route->call) != unpacking_type || !codec || Py_TYPE(message) != codec->type)
         return 0;
     for (size_t at = 0; at < codec->count; at++) {
@@ -102,6 +105,7 @@ static PyObject *visit(struct command_loop *self, const struct execution *execut
         return NULL;
     }
     PyObject *new_reply = run_route(transaction, route, key, instance, new_message);
+    /* Nobody gets the reply, but its class must be a declared one. Otherwise `wrong_reply` raises. */
     int is_valid = new_reply && look_up_class(transaction, route->replies, (PyObject *)Py_TYPE(new_reply));
     if (new_reply && !is_valid)
         Py_XDECREF(PyObject_CallFunctionObjArgs(self->wrong_reply, new_reply, NULL));
@@ -118,8 +122,9 @@ static int may_visit(const struct command_loop *self, const struct visits_of_job
     return Py_SIZE(job->waiting) && count_timers(transaction->timers.by_id) <= job->timers_ceiling;
 }
 
-/* Return whether this key's actor may have been deleted since the job began. The keys of that Table are as
- * `pack_name` in creations.py makes them. After an error, this returns 1 with the exception set. */
+/* Return whether this key's actor may have been deleted since the job began. The present actor would then be another one
+ * with the same key. A key of `deleted` is the actor type in two bytes, followed by the actor's key (`pack_name` in
+ * creations.py). After an error, this returns 1 with the exception set. */
 static int may_be_deleted(const struct visits_of_job *job, PyObject *key)
 {
     if (!items_of(job->deleted)->count)
@@ -146,8 +151,8 @@ static PyObject *visit_from(struct command_loop *self, struct execution *executi
         const uint8_t *key = key_at(job, *at, &length);
         stopwatch_begin(stopwatch_of(self), job->route->row, key, length, NULL, 0, 0);
         PyObject *instance = table_object(job->route->actors->instances, key, length);
-        int is_same = instance && !may_be_deleted(job, PyList_GetItem(job->keys, *at));
-        PyObject *new_message = is_same ? next_message(job) : NULL;
+        int is_same_actor = instance && !may_be_deleted(job, PyList_GetItem(job->keys, *at));
+        PyObject *new_message = is_same_actor ? next_message(job) : NULL;
         if (!new_message)
             break;
         PyObject *new_error = visit(self, execution, job->route, PyList_GetItem(job->keys, *at), instance, new_message);

@@ -12,6 +12,13 @@ is its part of one batch. A *miss* is a visit that was rolled back or not run.
 
 The calls nest in this order: `run` (a batch), `_take_turn` (a job), `_visit_some` (a group of its
 keys), and `_visit_in_c` or `_step` (the visits).
+
+A job keeps the keys that it has yet to visit in `job.waiting`, as encoded groups that are called
+*runs*. `job.taken` counts the keys of the first run that have been visited. A job on a base class
+has one command for each subclass, and each run names its command by a number.
+
+The *rules* are the flags of the active cluster version. An old log must replay as it first ran, so
+a step behind `rules.x` is left out under the versions from before that step existed.
 """
 
 import sys
@@ -42,7 +49,7 @@ from . import timer_jobs
 from .waits import Waits
 
 RECENT_MAX = 256
-"""How many runs of steps are remembered. Replicas compare their outputs within a few entries, so
+"""How many groups of steps are remembered. Replicas compare their outputs within a few entries, so
 older steps are never asked for."""
 
 KeyAt = Callable[[int], bytes]
@@ -80,8 +87,8 @@ def _key_in_run(job: StoredJob, run: bytes, first: int, offset: int) -> bytes:
 
 
 def _is_taken_for_complete(final_step: JobSteps) -> bool:
-    """Return whether a final method would mistake its job for complete: the job has missed actors,
-    and the method has not read the job's counts."""
+    """Return whether a final method has mistaken its job for complete: the job has missed actors,
+    and the method has not read the job's counts, so it cannot know that."""
     return not final_step.has_read_counts and not final_step.job.progress().is_complete
 
 
@@ -131,8 +138,8 @@ class Visits:
         first_ordinal = self.next_ordinal
         end_ordinal = first_ordinal + steps
         if self.rules.jobs_accounted:
-            # Once the jobs' share of the table is used up, a job goes on for as long as it adds no
-            # timers.
+            # Jobs may fill only a share of the table of timers, and the turn ends when a visit has
+            # used that up. If it is used up already, the job may go on while it adds no timers.
             timers = len(self.state.timers.by_id)
             self._timers_ceiling = max(timers, self._waits.timers_share - 1)
         job.needs_timers = False
@@ -160,8 +167,8 @@ class Visits:
     def _visit_some(self, job: StoredJob, count_max: int) -> None:
         """Visit up to `count_max` actors from the first of the job's waiting *runs*, the groups in
         which it stores its keys. C takes the visits that succeed, and Python the others."""
-        number, run = job.read_run(job.waiting[0])
-        call = job.commands[number]
+        command_number, run = job.read_run(job.waiting[0])
+        call = job.commands[command_number]
         keys = run[job.taken : job.taken + count_max]
         key_at = partial(_key_in_run, job, job.waiting[0], job.taken)
         target = self._begin(JobSteps(job, keys, self.next_ordinal, is_final=False), call, key_at)
@@ -193,7 +200,7 @@ class Visits:
             elif status is Status.NO_SUCH_ACTOR:
                 job.deleted += 1
             else:
-                miss = Miss(keys[visited], reason, number)
+                miss = Miss(keys[visited], reason, command_number)
                 job.count_miss(miss, is_rejection=status is Status.REJECTED)
                 missed.append(miss.key)
             if status is Status.SKIPPED and self.rules.jobs_accounted:
@@ -201,14 +208,15 @@ class Visits:
             visited += 1
 
         if missed:
-            job.missed.append(job.write_run(number, missed))
+            job.missed.append(job.write_run(command_number, missed))
         job.pass_keys(visited, len(run))
 
     def _note_skip(self, job: StoredJob) -> None:
         """Record that an operator has skipped a visit, and cancel the job at the second skip.
 
-        One visit that hangs or crashes may be its actor's fault. After a second, each of the job's
-        actors might stop the cluster until an operator skips it.
+        An operator skips a visit that hangs or crashes the replicas. The first such visit may be
+        the fault of its actor. A second suggests that the command is at fault, so that each
+        remaining actor might stop the cluster again.
         """
         if job.has_skipped_visit:
             self.state.jobs.cancel(job.id, self.rules, by_operator=True)
@@ -237,6 +245,7 @@ class Visits:
         return end - first, error
 
     def _finish(self, job: StoredJob) -> None:
+        """Call a job's final method, end the job, and wake the timers that have waited for that."""
         if job.then is not None and not job.then_ran_early:
             self._call_final_method(job, job.then)
         self.state.jobs.end(job, self.state.time_ns, self.rules)
@@ -246,13 +255,16 @@ class Visits:
     def _call_final_method(self, job: StoredJob, call: StoredCall) -> None:
         step = JobSteps(job, [job.then_key], self.next_ordinal, is_final=True)
         target = self._begin(step, call, lambda _: step.keys[0])
-        judge = partial(_check_final_method, step, target) if self.rules.lost_work_noticed else None
+        check_before_commit = (
+            partial(_check_final_method, step, target) if self.rules.lost_work_noticed else None
+        )
         status, job.then_failure = self._step(
-            job, call, target, job.then_key, is_final=True, judge=judge
+            job, call, target, job.then_key, is_final=True, check_before_commit=check_before_commit
         )
         self.next_ordinal += 1
         if status is Status.OK and _is_taken_for_complete(step):
-            # The method has treated an incomplete job as done. `_finish` will not call it again.
+            # The method has treated an incomplete job as done. If an operator retries the missed
+            # visits, the job ends a second time, and `_finish` must not call the method again.
             job.then_ran_early = self.rules.jobs_accounted
 
     def _begin(self, steps: JobSteps, call: StoredCall, key_at: KeyAt) -> Target:
@@ -268,11 +280,13 @@ class Visits:
         key: bytes,
         *,
         is_final: bool,
-        judge: Judge | None = None,
+        check_before_commit: Judge | None = None,
     ) -> Outcome:
-        """Run one visit or final method in Python, and return how it has ended."""
+        """Run one visit or final method in Python, and return how it has ended.
+        `check_before_commit` may still fail the step after its handler has returned."""
         if key not in target.instances and not target.actor.is_keyless:
             return DELETED
+        # An actor that was deleted and created again is not the one that the job was meant for.
         if not is_final and self.state.jobs.was_deleted_during(job, (call.actor_type, key)):
             return DELETED
         executor = self.executor
@@ -285,7 +299,7 @@ class Visits:
         if quarantine := self.state.quarantined.get((call.actor_type, key)):
             return self._not_run(Status.QUARANTINED, str(quarantine))
         try:
-            executor.run_step(target, key, call.body, judge)
+            executor.run_step(target, key, call.body, check_before_commit)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._rolled_back(error, target, key, is_final=is_final)
         return DONE

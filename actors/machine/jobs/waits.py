@@ -48,7 +48,9 @@ class Waits:
         return min(self.state.jobs.unfinished_backfills(), key=attrgetter("backfill_rank", "id"))
 
     def _awaits_backfill(self, job: StoredJob) -> bool:
-        return bool(job.migration_id) and job.backfill_rank > self._first_backfill.backfill_rank
+        if not job.migration_id:  # It is no backfill.
+            return False
+        return job.backfill_rank > self._first_backfill.backfill_rank
 
     def _jobs_of_current_runs(self) -> Iterator[StoredJob]:
         jobs = self.state.jobs
@@ -65,7 +67,11 @@ class Waits:
         return sorted(job.id for job in self._active_jobs if job.starts_jobs)
 
     def _has_job_room(self, job: StoredJob) -> bool:
-        # Among the jobs that start others, only younger ones count, so no two wait for each other.
+        """Return whether few enough jobs are active for this one to start more.
+
+        The count leaves out this job, and the older jobs that start others too. Otherwise such jobs
+        could fill the share among themselves, and all wait for each other.
+        """
         this_and_older = bisect_right(self._starter_ids, job.id)
         return len(self._active_jobs) - this_and_older < JOBS_SHARE
 

@@ -84,7 +84,8 @@ class ChangeLog:
             self.web_loads[load.server] = load
 
     def since(self, after: int, index: int) -> Batch | None:
-        """The changes after an index, up to the current one; None if they are not known."""
+        """Return the changes after the log index `after`, or None if they are not known. `index` is
+        the current log index."""
         self._end_batch(index)
         assert self._known_after is not None
         if not self._known_after <= after <= index:
@@ -138,11 +139,13 @@ def _merged(batches: list[Batch], index: int) -> Batch:
 
 
 def _bounded(entries: Entries) -> Entries:
-    """Return the entries without the lists for which a report has no room."""
+    """Return the entries, with None in place of each list for which a report has no room."""
     bounded: Entries = dict.fromkeys(entries)
     room_bytes = ENTRIES_BYTES_MAX
     for number, changed in entries.items():
-        size_bytes = sum(map(len, changed)) + ENTRY_OVERHEAD_BYTES * len(changed) if changed else 0
+        size_bytes = 0
+        if changed:
+            size_bytes = sum(map(len, changed)) + ENTRY_OVERHEAD_BYTES * len(changed)
         if size_bytes <= room_bytes:
             bounded[number] = changed
             room_bytes -= size_bytes

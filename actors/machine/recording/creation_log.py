@@ -4,6 +4,10 @@ A web server sees only the actor that a command addresses, its *target*, and can
 beforehand whether that is new. So all creations are recorded here, by caller. Deletions are
 recorded too, since a web server remembers which actors exist. This is not replicated state, but
 every replica records it, so a failover loses nothing.
+
+There are three queues: `targets` for the new actors that commands were addressed to, `_records` for
+the further actors that their handlers have created, and `deletions`. A command's *position* is its
+log index and its ordinal within that entry.
 """
 
 from bisect import bisect_right
@@ -55,9 +59,13 @@ class CreationLog:
     @property
     def last_index(self) -> int:
         """The log index of the newest record, target or deletion, or 0."""
-        target_index = self.targets[-1][0][0] if self.targets else 0
-        created_index = self._records[-1].position[0] if self._records else 0
-        deleted_index = self.deletions[-1][0] if self.deletions else 0
+        target_index = created_index = deleted_index = 0
+        if self.targets:
+            (target_index, _), _, _ = self.targets[-1]
+        if self._records:
+            created_index, _ = self._records[-1].position
+        if self.deletions:
+            deleted_index, _ = self.deletions[-1]
         return max(target_index, created_index, deleted_index)
 
     def add(self, position: tuple[int, int], caller: str, message_id: int) -> None:
@@ -74,8 +82,12 @@ class CreationLog:
             self._records.pop()
 
     def after(self, position: Position, targets_after: Position | None = None) -> Creations:
-        """The totals after these positions, as many as fit into one answer. Targets are far more
-        common, so they get only the room that the records leave."""
+        """Return the totals of the records after `position`, and those of the targets after
+        `targets_after`, if that is given.
+
+        If not all fit into one answer, the result has the position from which to ask again. Targets
+        are far more common, so they get only the room that the records leave.
+        """
         first = bisect_right(self._records, position, key=lambda record: record.position)
         records = islice(self._records, first, None)
         rows = ((each.position, (each.caller, each.message_id, each.count)) for each in records)
@@ -103,10 +115,12 @@ def _totals(
     """Add rows up by caller and message id. Also returns the position at which to continue, if any."""
     totals = Counter[tuple[str, int]]()
     more_after = None
+    last_counted = after
     for position, (caller, message_id, count) in rows:
         if len(totals) == count_max:
-            more_after = after
+            more_after = last_counted
             break
         totals[caller, message_id] += count
-        after = position
-    return [(*name, count) for name, count in totals.items()], more_after
+        last_counted = position
+    summed = [(caller, message_id, count) for (caller, message_id), count in totals.items()]
+    return summed, more_after

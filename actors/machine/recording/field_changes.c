@@ -36,37 +36,39 @@ static int add_change(struct comparison *self, PyObject *name, PyObject *new_val
     return done;
 }
 
-/* Record a change if a field's bytes differ from `was`. That is its last bytes, or None if the field was large, or
- * NULL if it had none. */
-static int compare(struct comparison *self, PyObject *name, PyObject *was, const void *now, Py_ssize_t length)
+/* Record a change if a field's current bytes differ from `previous`. That is its last bytes, or None if the field was
+ * large, or NULL if it had none. */
+static int compare(struct comparison *self, PyObject *name, PyObject *previous, const void *current, Py_ssize_t length)
 {
-    /* Nothing has changed if the field was missing and still is, or if it has the same bytes. */
-    if (!was ? !length : PyBytes_Check(was) && Py_SIZE(was) == length && !memcmp(PyBytes_AsString(was), now, (size_t)length))
+    int is_still_missing = !previous && !length;
+    int has_same_bytes = previous && PyBytes_Check(previous) && Py_SIZE(previous) == length &&
+                         memcmp(PyBytes_AsString(previous), current, (size_t)length) == 0;
+    if (is_still_missing || has_same_bytes)
         return 1;
     self->has_changed = 1;
     if (length > self->bytes_max)
         return PyDict_SetItem(self->last, name, Py_None) == 0 && add_change(self, name, Py_NewRef(Py_None));
-    PyObject *new_bytes = bytes_from(now, (size_t)length);
+    PyObject *new_bytes = bytes_from(current, (size_t)length);
     int done = new_bytes && PyDict_SetItem(self->last, name, new_bytes) == 0 &&
-               add_change(self, name, PyByteArray_FromStringAndSize(now, length));
+               add_change(self, name, PyByteArray_FromStringAndSize(current, length));
     Py_XDECREF(new_bytes);
     return done;
 }
 
 /* Encode a field's value and compare it. If it cannot be encoded, its fingerprint stands for it. */
-static int compare_value(struct comparison *self, PyObject *name, PyObject *was, PyObject *value, PyObject *encode)
+static int compare_value(struct comparison *self, PyObject *name, PyObject *previous, PyObject *value, PyObject *encode)
 {
     uint8_t text[CODEC_TEXT_BYTES], *end = text;
     if (write_value(&end, text + sizeof text, value))
-        return compare(self, name, was, text, end - text);
+        return compare(self, name, previous, text, end - text);
     PyObject *new_bytes = PyObject_Vectorcall(encode, &value, 1, NULL);
     if (!new_bytes && PyErr_ExceptionMatches(PyExc_Exception)) {
         PyErr_Clear();
         new_bytes = PyObject_Vectorcall(self->items[FINGERPRINT], &value, 1, NULL);
     }
     Py_ssize_t length;
-    const uint8_t *now = new_bytes ? bytes_of(new_bytes, &length) : NULL;
-    int done = now && compare(self, name, was, now, length);
+    const uint8_t *current = new_bytes ? bytes_of(new_bytes, &length) : NULL;
+    int done = current && compare(self, name, previous, current, length);
     Py_XDECREF(new_bytes);
     return done;
 }
@@ -79,10 +81,14 @@ static int compare_field(struct comparison *self, PyObject *instance, PyObject *
         return 0;
     if (!new_value)
         PyErr_Clear();
-    PyObject *was = PyDict_GetItem(self->last, name);
-    self->has_large_field |= was == Py_None;
-    /* A field that exists is compared unless it was large. A missing field is compared as empty bytes. */
-    int done = new_value ? was == Py_None || compare_value(self, name, was, new_value, encode) : compare(self, name, was, "", 0);
+    PyObject *previous = PyDict_GetItem(self->last, name);
+    int was_large = previous == Py_None;
+    self->has_large_field |= was_large;
+    int done = 1;
+    if (!new_value) /* a missing field is compared as empty bytes */
+        done = compare(self, name, previous, "", 0);
+    else if (!was_large)
+        done = compare_value(self, name, previous, new_value, encode);
     Py_XDECREF(new_value);
     return done;
 }
@@ -101,6 +107,7 @@ static int compare_actor(struct comparison *self, PyObject *actor, PyObject *typ
     PyObject *key = PyTuple_GetItem(actor, 1), *get = PyTuple_GetItem(type, 0), *names = PyTuple_GetItem(type, 1);
     PyObject *encode = PyTuple_GetItem(type, 2), *exists = self->items[EXISTS], *touches = self->items[TOUCHES];
     PyObject *new_known = key && encode ? get_or_add(self->items[KNOWN], self->items[ADD_ACTOR], actor) : NULL;
+    /* KNOWN maps each actor to its id and the dict of its last recorded bytes. */
     int done = new_known && (self->id = PyTuple_GetItem(new_known, 0)) && (self->last = PyTuple_GetItem(new_known, 1));
     PyObject *new_instance = done ? PyObject_Vectorcall(get, &key, 1, NULL) : NULL;
     self->has_changed = self->has_large_field = 0;
@@ -108,9 +115,12 @@ static int compare_actor(struct comparison *self, PyObject *actor, PyObject *typ
     done = new_instance && compare(self, exists, PyDict_GetItem(self->last, exists), "\xc3", new_instance != Py_None);
     for (Py_ssize_t at = 0; done && at < PyTuple_Size(names); at++)
         done = compare_field(self, new_instance, PyTuple_GetItem(names, at), encode);
-    if (done && (self->has_changed || self->has_large_field || is_touched))
-        done = (self->has_changed || add_change(self, self->items[TOUCHED], PyByteArray_FromStringAndSize("", 0))) &&
-               PyList_Append(touches, self->step) == 0 && PyList_Append(touches, self->id) == 0;
+    int may_have_changed = self->has_changed || self->has_large_field || is_touched;
+    if (done && may_have_changed) {
+        if (!self->has_changed)
+            done = add_change(self, self->items[TOUCHED], PyByteArray_FromStringAndSize("", 0));
+        done = done && PyList_Append(touches, self->step) == 0 && PyList_Append(touches, self->id) == 0;
+    }
     Py_XDECREF(new_instance);
     Py_XDECREF(new_known);
     return done && !PyErr_Occurred();
@@ -122,6 +132,7 @@ static PyObject *compare_actors(PyObject *module, PyObject *const *arguments, Py
     if (count != 4 || !PyTuple_Check(arguments[0]) || PyTuple_Size(arguments[0]) != ITEMS)
         return PyErr_Format(PyExc_TypeError, "the arguments are a Recording, actors, a step and a flag");
     struct comparison self = {.step = arguments[2]};
+    int is_touched = arguments[3] == Py_True;
     for (Py_ssize_t at = 0; at < ITEMS; at++)
         self.items[at] = PyTuple_GetItem(arguments[0], at);
     self.bytes_max = PyLong_AsSsize_t(self.items[BYTES_MAX]);
@@ -130,7 +141,7 @@ static PyObject *compare_actors(PyObject *module, PyObject *const *arguments, Py
     while (done && (new_actor = PyIter_Next(new_actors))) {
         PyObject *type_id = PyTuple_GetItem(new_actor, 0);
         PyObject *new_type = type_id ? get_or_add(self.items[TYPES], self.items[ADD_TYPE], type_id) : NULL;
-        done = new_type && (new_type == Py_None || compare_actor(&self, new_actor, new_type, arguments[3] == Py_True));
+        done = new_type && (new_type == Py_None || compare_actor(&self, new_actor, new_type, is_touched));
         Py_XDECREF(new_type);
         Py_DECREF(new_actor);
     }

@@ -3,6 +3,10 @@
  * The stopwatch is already running for the method that a request has named. If that calls or sends to another one, the time of
  * this nested call moves to its own row. For a quick method, only about one nested call in 32 is timed, at random intervals,
  * and the others are taken to last as long. If one is slow after all, its time stays with the outer method.
+ *
+ * A *row* has the totals of one method. Other processes read the rows, so each word is written with `publish_word`. A
+ * *lap* is the time since the stopwatch last read the precise clock. When a lap ends, it is added to the running row,
+ * less the `nested_ns` that this file has moved to other rows.
  */
 #include "objects.h"
 
@@ -11,7 +15,7 @@ enum { DISTANCES = 64 };
 
 /* Draw the number of nested calls until the next timed one. This is xorshift, but any generator without a short
  * period would do. */
-static uint32_t distance(struct handler_times *self)
+static uint32_t draw_distance(struct handler_times *self)
 {
     self->random ^= self->random << 13;
     self->random ^= self->random >> 17;
@@ -26,9 +30,12 @@ static inline PyObject *call_untimed(struct handler_times *self, PyObject *call,
 {
     if (!self->mode)
         return PyObject_Vectorcall(call, arguments, count, names);
-    if (self->thread.running)
-        return call_in_thread(self->thread.running, self->mode,
-                              Py_TYPE(call) == unpacking_type ? call_unpacked : PyObject_Vectorcall, call, arguments, count, names);
+    if (self->thread.running) {
+        /* An "unpacking" call passes the fields of the message as the method's arguments. */
+        int unpacks = Py_TYPE(call) == unpacking_type;
+        return call_in_thread(self->thread.running, self->mode, unpacks ? call_unpacked : PyObject_Vectorcall, call, arguments,
+                              count, names);
+    }
     return call_in_mode(self->mode, call, arguments, count, names);
 }
 
@@ -41,7 +48,8 @@ static void move_recent_time(struct stopwatch *stopwatch, struct time_row *to)
     publish_word(&stopwatch->rows[stopwatch->running.row].running_since_ns, stopwatch->lap_began_ns + stopwatch->nested_ns);
 }
 
-/* Not inlined, so that other calls need not save its registers. */
+/* Call a handler whose row, `totals`, is not the running one, and move the call's time to that row.
+ * Not inlined, so that other calls need not save its registers. */
 __attribute__((noinline)) static PyObject *call_nested(struct handler_times *self, struct time_row *totals, PyObject *call,
                                                        PyObject *const *arguments, size_t count, PyObject *names)
 {
@@ -51,7 +59,7 @@ __attribute__((noinline)) static PyObject *call_nested(struct handler_times *sel
         move_recent_time(stopwatch, totals);
         return call_untimed(self, call, arguments, count, names);
     }
-    self->until = distance(self);
+    self->until = draw_distance(self);
     uint64_t began_ns = stopwatch_now_ns(), nested_before_ns = stopwatch->nested_ns;
     PyObject *new_result = call_untimed(self, call, arguments, count, names);
     uint64_t took_ns = stopwatch_now_ns() - began_ns, nested_ns = stopwatch->nested_ns - nested_before_ns;

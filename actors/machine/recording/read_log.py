@@ -1,5 +1,9 @@
 """What the running live query has read, for requests/tracked_queries.py and live_queries.c.
 
+A *live query* is one that a page keeps up to date. A web server runs it again only when something
+that it has read changes. A *read* is of one actor, of all actors of a type, or of a range of an
+index.
+
 This is not replicated state. The log must not refer to its executor: that would be a reference
 cycle, and a machine that is replaced would be freed only by a garbage collection.
 """
@@ -53,7 +57,9 @@ class ReadLog:
     def whole_types(self) -> list[int]:
         """Return the types of which any actor may affect the answer."""
         reads = self.reads
-        if len(reads.actors) >= OBSERVED_MAX - 1:  # The set was full, perhaps with a keyless actor.
+        # The set stops growing at OBSERVED_MAX, so reads may be missing. It has one item less if
+        # the actor of the app's plain functions, which has no state, has been taken out since.
+        if len(reads.actors) >= OBSERVED_MAX - 1:
             return [*self.actor_types]
         if len(reads.actors) + len(reads.ranges) > READS_MAX:
             return [*self.types()]
@@ -90,8 +96,12 @@ class ReadLog:
 
 @cache
 def noting_reads(cls: type[Context]) -> tuple[Any, ContextReads]:
-    """Make a subclass that notes reads of the time and the caller, so that commands need not. The
-    notes are kept apart, since each write to a class empties the interpreter's caches for it."""
+    """Make a subclass of the context that notes each read of the time and the caller. The context
+    has this class only while a live query runs, so commands do not pay for the notes.
+
+    Returns the subclass, and the object that receives the notes. They are not kept in the class,
+    since each write to a class empties the interpreter's caches for it.
+    """
     has_read = ContextReads()
 
     def noting(name: str) -> property:

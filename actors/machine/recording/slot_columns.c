@@ -58,7 +58,7 @@ static PyObject *take_commands(PyObject *module, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "O!O!O!Oy*y*nnn", &PyTuple_Type, &columns, &PyDict_Type, &callers, &PyLong_Type, &index,
                           &time_ns, &body, &outputs, &ordinal, &at, &reply_at))
         return NULL;
-    uint64_t own_index = PyLong_AsUnsignedLongLong(index);
+    uint64_t entry_index = PyLong_AsUnsignedLongLong(index);
     int done = !PyErr_Occurred() && are_columns(columns, COMMAND_COLUMNS);
     struct command command;
     /* Go on while the next slot is a whole command of the app. A tag of 0 is a system request. */
@@ -69,14 +69,16 @@ static PyObject *take_commands(PyObject *module, PyObject *arguments)
         /* Skip the command's events. The slot after them must be the successful reply to this very command. */
         while (read_head(&outputs, reply_at, &event, sizeof event) && event.type == TYPE_EVENT)
             reply_at += (Py_ssize_t)slot_padded(event.length);
-        if (!read_head(&outputs, reply_at, &reply, sizeof reply) || reply.status != STATUS_OK || reply.index != own_index ||
+        if (!read_head(&outputs, reply_at, &reply, sizeof reply) || reply.status != STATUS_OK || reply.index != entry_index ||
             reply.ordinal != (size_t)ordinal)
             break;
         /* Consecutive commands often share their session, so its id and its caller are kept until the session
          * changes. */
         if (!new_session || memcmp(PyBytes_AsString(new_session), command.session, SESSION_ID_BYTES) != 0) {
             Py_XDECREF(new_session);
-            if (!(done = (new_session = bytes_from(command.session, SESSION_ID_BYTES)) != NULL))
+            new_session = bytes_from(command.session, SESSION_ID_BYTES);
+            done = new_session != NULL;
+            if (!done)
                 break;
             caller = PyDict_GetItem(callers, new_session);
         }
@@ -119,6 +121,7 @@ static PyObject *take_events(PyObject *module, PyObject *arguments)
         size_t other_bytes = EVENT_BYTES + (size_t)event.key_length + event.audience_length;
         if (event.type != TYPE_EVENT || other_bytes > event.length)
             continue;
+        /* After its head, the slot has the actor's key, the body, and the callers who may read the event, if any. */
         const uint8_t *slot = (const uint8_t *)outputs.buf + at;
         PyObject *new_values[EVENT_COLUMNS] = {
             Py_NewRef(index),

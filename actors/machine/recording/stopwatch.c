@@ -9,6 +9,10 @@
  * next lap. If slow calls are wanted, `judge_lap` then sorts the lap into one of three cases. An idle lap may end the
  * running burst. A slow lap is kept by itself. Any other lap is added to the burst, so that a thousand calls of a
  * millisecond are reported as one call of a second would be. Python collects the kept laps with `take_slow`.
+ *
+ * `self->running` describes the call or activity that is being timed. `nested_ns` is the part of its lap that
+ * handler_times.c has moved to the rows of the methods that it has called. Other processes read the rows, so each word
+ * is written with `publish_word`. Without memory for rows, `rows` is NULL, and nothing is measured.
  */
 #include "stopwatch.h"
 
@@ -58,7 +62,10 @@ static void end_burst(struct stopwatch *self, uint64_t now_ns)
     burst->number++;
     burst->so_far.began_ns = now_ns;
     burst->cpu_before_ns = self->cpu_ns;
-    burst->so_far.took_ns = burst->so_far.burst_calls_ns = burst->pause_left_ns = burst->example_ns = 0;
+    burst->so_far.took_ns = 0;
+    burst->so_far.burst_calls_ns = 0;
+    burst->pause_left_ns = 0;
+    burst->example_ns = 0;
     burst->report_ns = BURST_FIRST_REPORT * self->slow_ns;
 }
 
@@ -70,9 +77,11 @@ static void report_ongoing_burst(struct stopwatch *self)
     self->burst.report_ns *= BURST_REPORT_FACTOR;
 }
 
-/* Add the lap that has just ended to the burst, and to its row's share of the burst. A share with another burst's
- * number is stale, so ending a burst need not clear the shares. Work adds to `pause_left_ns`, and idle laps use that
- * up: the burst ends when none is left. */
+/* Add the lap that has just ended to the burst.
+ *
+ * `so_far` is the report that the burst would get if it ended now. A *share* is one row's part of the burst. Each share
+ * has the number of its burst, and is reset when that is out of date, so ending a burst need not clear all shares.
+ * `pause_left_ns` is the idle time that the burst can still bridge: work adds to it, and idle laps use it up. */
 static void add_to_burst(struct stopwatch *self, uint64_t took_ns)
 {
     struct burst *burst = &self->burst;
@@ -193,20 +202,25 @@ void stopwatch_begin(struct stopwatch *self, size_t row, const void *key, size_t
     if (!self->rows)
         return;
     struct timed_call *call = &self->running;
-    /* The call joins the running lap if both are of one quick method, and the coarse clock has not ticked since. */
-    int may_share = row == call->row && is_live == call->is_live && is_quick(&self->rows[row]) && self->nested_ns < LAP_CALLS_MAX * QUICK_NS;
+    /* The call joins the running lap if both are of one quick method, and the coarse clock has not ticked since. That
+     * clock is cheap to read, and a tick shows that the previous call may have been slow after all. */
+    int is_same_method = row == call->row && is_live == call->is_live;
+    int may_share = is_same_method && is_quick(&self->rows[row]) && self->nested_ns < LAP_CALLS_MAX * QUICK_NS;
     uint64_t tick_ns = may_share ? read_ns(CLOCK_MONOTONIC_COARSE) : 0;
     if (may_share && tick_ns == self->lap_tick_ns && self->lap_calls < LAP_CALLS_MAX)
         self->lap_calls++;
     else
         next_lap(self, row, is_live);
     self->lap_tick_ns = tick_ns;
+    /* Note which call this is, in case it has to be reported as slow. */
     const uint64_t *position = self->position.buf;
     call->index = position[0];
     call->ordinal = position[1];
-    if ((call->key_bytes = least(key_bytes, NAME_BYTES_MAX)))
+    call->key_bytes = least(key_bytes, NAME_BYTES_MAX);
+    if (call->key_bytes)
         memmove(call->key, key, call->key_bytes);
-    if ((call->caller_bytes = least(caller_bytes, NAME_BYTES_MAX)))
+    call->caller_bytes = least(caller_bytes, NAME_BYTES_MAX);
+    if (call->caller_bytes)
         memmove(call->caller, caller, call->caller_bytes);
 }
 
@@ -290,6 +304,7 @@ static PyObject *keep_slower_than(PyObject *object, PyObject *number)
     Py_RETURN_NONE;
 }
 
+/* Return the kept laps, and forget them. Each is a tuple with the fields of `SlowLap` in activities.py. */
 static PyObject *take_slow(PyObject *object, PyObject *unused)
 {
     (void)unused;
@@ -329,8 +344,10 @@ static int attach(struct stopwatch *self, PyObject *words, PyObject *position)
         PyObject_GetBuffer(position, &self->position, PyBUF_C_CONTIGUOUS) < 0)
         return 0;
     self->rows_count = (size_t)self->words.len / sizeof *self->rows;
-    if (self->rows_count <= ACTIVITIES || self->words.len % sizeof *self->rows || (size_t)self->position.len < 2 * sizeof(uint64_t) ||
-        ((uintptr_t)self->words.buf | (uintptr_t)self->position.buf) % sizeof(uint64_t)) {
+    int has_whole_rows = self->rows_count > ACTIVITIES && self->words.len % sizeof *self->rows == 0;
+    int has_position = (size_t)self->position.len >= 2 * sizeof(uint64_t); /* an entry's index, and an ordinal */
+    int is_aligned = ((uintptr_t)self->words.buf | (uintptr_t)self->position.buf) % sizeof(uint64_t) == 0;
+    if (!has_whole_rows || !has_position || !is_aligned) {
         PyErr_SetString(PyExc_ValueError, "expected aligned words: rows for the activities and a handler, and a position");
         return 0;
     }

@@ -29,7 +29,7 @@ static int move_toward_root(PyObject *heap, Py_ssize_t at)
     for (; at > 0; at = (at - 1) / 2) {
         int goes_first = is_less(heap, at, (at - 1) / 2);
         if (goes_first <= 0)
-            return !goes_first;
+            return goes_first == 0; /* the item is in its place, unless the comparison has raised */
         if (!swap(heap, at, (at - 1) / 2))
             return 0;
     }
@@ -43,9 +43,10 @@ static PyObject *replace_root(PyObject *heap, PyObject *item)
     int done = new_root && set_item(heap, 0, item);
     Py_ssize_t at = 0;
     for (Py_ssize_t child = 1; done && child < Py_SIZE(heap); at = child, child = 2 * at + 1) {
-        int is_left = child + 1 < Py_SIZE(heap) ? is_less(heap, child, child + 1) : 1;
-        child += !is_left;
-        done = is_left >= 0 && swap(heap, at, child);
+        int is_left_smaller = child + 1 < Py_SIZE(heap) ? is_less(heap, child, child + 1) : 1;
+        if (is_left_smaller == 0)
+            child++;
+        done = is_left_smaller >= 0 && swap(heap, at, child);
     }
     if (!done || !move_toward_root(heap, at))
         Py_CLEAR(new_root);
@@ -68,6 +69,8 @@ static PyObject *pop(PyObject *heap)
     return new_root;
 }
 
+/* Run the function of heapq with this name. `item` is its second argument, or NULL, and `count` is 2 if the heap is its
+ * only argument. Returns NULL without an exception if the caller has to run the original function on a copy. */
 PyObject *call_former_heapq(const char *name, PyObject *heap, PyObject *item, Py_ssize_t count)
 {
     if (item && strcmp(name, "heappush") == 0)
@@ -83,5 +86,7 @@ PyObject *call_former_heapq(const char *name, PyObject *heap, PyObject *item, Py
     PyObject *new_root = Py_NewRef(PyList_GET_ITEM(heap, 0));
     int replaces = PyObject_RichCompareBool(new_root, item, Py_LT);
     Py_DECREF(new_root);
-    return replaces < 0 ? NULL : replaces ? replace_root(heap, item) : Py_NewRef(item);
+    if (replaces < 0)
+        return NULL;
+    return replaces ? replace_root(heap, item) : Py_NewRef(item);
 }

@@ -4,6 +4,9 @@ Those versions served a lookup in one of two ways. The general one made a *plan*
 a name for a condition on `x`, and so usually failed. A *shortcut* served simple lookups with one
 read of an index, and took the name for the field. So the outcome depended on which lookups had a
 shortcut, and this file must keep deciding that as those versions did.
+
+Each method returns the keys that the shortcut found, or None if the lookup had no shortcut and so
+needs a plan. The conditions look arbitrary because they copy the old code, and must not change.
 """
 
 from collections.abc import Callable, Container, Iterable, Sequence
@@ -24,6 +27,7 @@ class FormerShortcuts:
     declared: dict[str, DeclaredIndex]
     indexes: dict[str, _native.Index]
     with_domains: Container[str]
+    """The fields that have a *domain*, which describes the values that they may hold."""
     parse: Callable[[dict[str, Any]], object]
     """Reads conditions as a plan does, and raises if it cannot."""
 
@@ -43,15 +47,21 @@ class FormerShortcuts:
         return self._by_several(filters, order_by or (), limit)
 
     def _by_one(self, filters: dict[str, Any], order_by: str, limit: int) -> list[bytes] | None:
+        """Try the shortcut for an `order_by` that is one name. An empty result took a plan too."""
         name = self._index_of(filters, [order_by])
-        start = None if name is None else _exact_prefix(self.declared[name], filters.values())
-        if name is None or start is None:
+        if name is None:
             return None
-        return self.indexes[name].keys(start, start + END, order_by.startswith("-"), limit) or None
+        start = _exact_prefix(self.declared[name], filters.values())
+        if start is None:
+            return None
+        is_descending = order_by.startswith("-")
+        return self.indexes[name].keys(start, start + END, is_descending, limit) or None
 
     def _by_several(
         self, filters: dict[str, Any], order_by: Sequence[str], limit: int
     ) -> list[bytes] | None:
+        """Try the shortcut for two or more fields, which needs all of `order_by` in one
+        direction."""
         name = self._index_of(filters, order_by)
         directions = {term.startswith("-") for term in order_by}
         if name is None or len(filters) + len(order_by) < 2 or len(directions) > 1:
@@ -61,7 +71,8 @@ class FormerShortcuts:
         start = _exact_prefix(self.declared[name], filters.values())
         if start is None:
             return None
-        return self.indexes[name].keys(start, prefix_end(start), True in directions, limit)
+        is_descending = True in directions
+        return self.indexes[name].keys(start, prefix_end(start), is_descending, limit)
 
     def _index_of(self, filters: dict[str, Any], order_by: Sequence[str]) -> str | None:
         """The name of the index that has exactly these fields, in this order."""

@@ -17,6 +17,8 @@
  * - a list has the shape of each item of a fixed-length tuple;
  * - a tuple is (item,) for a sequence, or (key, value) for a mapping.
  *
+ * So a field of the type `list[int] | None` is described as {list: ({int: None},), NoneType: None}.
+ *
  * None, which becomes NULL, means that there is nothing to check.
  */
 #include "message_codec.h"
@@ -47,7 +49,7 @@ struct walk {
     int left;
 };
 
-static int check_inside(struct walk *walk, const struct shape *inside, PyObject *value);
+static int check_inside(struct walk *walk, const struct shape *contents, PyObject *value);
 
 static const struct item *item_for(const struct shape *shape, PyTypeObject *class)
 {
@@ -90,20 +92,22 @@ static int check(struct walk *walk, const struct shape *shape, PyObject *new_val
 }
 
 /* Check a sequence from its end, where the newest item is. */
-static int check_sequence(struct walk *walk, const struct shape *inside, PyObject *items)
+static int check_sequence(struct walk *walk, const struct shape *contents, PyObject *items)
 {
-    Py_ssize_t count = Py_SIZE(items), first = count > SHORT_MAX ? count - 1 : 0;
-    int is_fixed = inside->container == &PyList_Type;
-    if (is_fixed && count != inside->count)
+    Py_ssize_t count = Py_SIZE(items);
+    Py_ssize_t first = count > SHORT_MAX ? count - 1 : 0;
+    int is_fixed = contents->container == &PyList_Type;
+    if (is_fixed && count != contents->count)
         return refuse_value(walk, items, "of another length than declared");
     for (Py_ssize_t at = count - 1; at >= first && walk->left > 0; at--) {
-        const struct shape *shape = inside->items[is_fixed ? at : 0].shape;
+        const struct shape *shape = contents->items[is_fixed ? at : 0].shape;
         if (!check(walk, shape, PySequence_GetItem(items, at)))
             return 0;
     }
     return 1;
 }
 
+/* Check all keys and values of a short dict. */
 static int check_short_dict(struct walk *walk, const struct shape *keys, const struct shape *values, PyObject *dict)
 {
     PyObject *key, *value;
@@ -117,7 +121,8 @@ static int check_short_dict(struct walk *walk, const struct shape *keys, const s
     }
     if (at < SPARSE_MIN)
         return 1;
-    /* The dict was large once, and each walk would pass all the slots of its deleted items. */
+    /* `at` is the slot that the iteration has reached. So the dict was large once, and each walk would pass all the slots
+     * of its deleted items. Refilling it from a copy makes it compact. */
     PyObject *new_copy = PyDict_Copy(dict);
     if (!new_copy)
         return 0;
@@ -127,8 +132,9 @@ static int check_short_dict(struct walk *walk, const struct shape *keys, const s
     return done;
 }
 
-/* Check those values of a mapping whose keys are the values of the message's fields. */
-static int check_named(struct walk *walk, const struct shape *keys, const struct shape *values, PyObject *mapping)
+/* Check those values of a long mapping whose keys are the values of the message's fields, since the method has most
+ * likely written those. */
+static int check_values_named_by_message(struct walk *walk, const struct shape *keys, const struct shape *values, PyObject *mapping)
 {
     const PyMemberDef *member = keys ? PyType_GetSlot(Py_TYPE(walk->message), Py_tp_members) : NULL;
     for (; member && member->name && walk->left > 0; member++) {
@@ -139,26 +145,30 @@ static int check_named(struct walk *walk, const struct shape *keys, const struct
             continue;
         PyObject *new_value =
             PyDict_CheckExact(mapping) ? Py_XNewRef(PyDict_GetItemWithError(mapping, key)) : table_value(mapping, key);
-        if (new_value ? !check(walk, values, new_value) : PyErr_ExceptionMatches(PyExc_MemoryError))
+        if (new_value) {
+            if (!check(walk, values, new_value))
+                return 0;
+        } else if (PyErr_ExceptionMatches(PyExc_MemoryError)) {
             return 0;
-        if (!new_value)
+        } else {
             PyErr_Clear(); /* it is not a key, or cannot be one */
+        }
     }
     return 1;
 }
 
-static int check_inside(struct walk *walk, const struct shape *inside, PyObject *value)
+static int check_inside(struct walk *walk, const struct shape *contents, PyObject *value)
 {
-    if (inside->container == &PyDict_Type) {
-        for (Py_ssize_t at = 0; walk->left > 0 && at < inside->count; at++)
-            if (!check(walk, inside->items[at].shape, field_of(value, inside, at)))
+    if (contents->container == &PyDict_Type) {
+        for (Py_ssize_t at = 0; walk->left > 0 && at < contents->count; at++)
+            if (!check(walk, contents->items[at].shape, field_of(value, contents, at)))
                 return 0;
         return 1;
     }
     if (PyList_CheckExact(value) || PyTuple_CheckExact(value))
-        return check_sequence(walk, inside, value);
+        return check_sequence(walk, contents, value);
     /* The value is a dict or a Table. A Table that holds only ints needs no check if ints are allowed. */
-    const struct shape *keys = inside->items[0].shape, *values = inside->items[1].shape;
+    const struct shape *keys = contents->items[0].shape, *values = contents->items[1].shape;
     if (!PyDict_CheckExact(value)) {
         int has_only_integers = !((struct table *)value)->objects;
         if (!values || (has_only_integers && item_for(values, &PyLong_Type)))
@@ -166,7 +176,7 @@ static int check_inside(struct walk *walk, const struct shape *inside, PyObject 
     } else if (PyDict_Size(value) <= SHORT_MAX) {
         return check_short_dict(walk, keys, values, value);
     }
-    return check_named(walk, keys, values, value);
+    return check_values_named_by_message(walk, keys, values, value);
 }
 
 /* A method with its check */
@@ -176,7 +186,8 @@ struct checked {
     const struct shape *fields;
 };
 
-/* `self` is a tuple: a struct checked as bytes, and then all that this points to. */
+/* Call a method, and then check each field of its actor. `self` is the tuple that `with_check` has made. Its first item
+ * is a `struct checked` as bytes, and the other items keep alive what that struct points to. */
 static PyObject *call_and_check(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 3)
@@ -193,8 +204,11 @@ static PyObject *call_and_check(PyObject *self, PyObject *const *arguments, Py_s
     return new_result;
 }
 
-/* `built` owns the shapes, as bytearrays by the address of their description, so a class may hold itself. May leave an
- * exception set. */
+/* Copy a description into a shape. `owner` is the class whose contents it describes, if any. Returns NULL for None. The
+ * caller has to check for an exception, whatever the result.
+ *
+ * The memory of each shape is a bytearray in the dict `built`, by the address of its description. A shape is entered
+ * there before it is filled in, so that the recursion ends for a class that holds itself. */
 static const struct shape *shape_of(PyObject *description, PyObject *owner, PyObject *built)
 {
     Py_ssize_t count = description == Py_None ? -1 : PyObject_Size(description);
@@ -212,12 +226,13 @@ static const struct shape *shape_of(PyObject *description, PyObject *owner, PyOb
         return shape;
     *shape = (struct shape){.container = Py_TYPE(description), .owner = owner, .count = count};
     for (Py_ssize_t at = 0, position = 0; at < count && !PyErr_Occurred(); at++) {
+        /* PyDict_Next returns 0 for a list or a tuple, whose items have no key. */
         PyObject *key = NULL, *inner;
         if (!PyDict_Next(description, &position, &key, &inner))
             inner = PyList_Check(description) ? PyList_GetItem(description, at) : PyTuple_GetItem(description, at);
         const char *name = key && PyUnicode_Check(key) ? PyUnicode_AsUTF8AndSize(key, NULL) : NULL;
         size_t offset = name ? slot_offset((PyTypeObject *)owner, name) : 0;
-        if (name && !offset)
+        if (name && !offset) /* the field has no slot, so `field_of` gets it by name */
             PyErr_Clear();
         shape->items[at] = (struct item){key, offset, inner ? shape_of(inner, key, built) : NULL};
     }
