@@ -210,12 +210,13 @@ class WebServer:
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
         """Pass each frame on to its recipient."""
         self.pages.note_leader(received)
+        others = self.live.take_unchanged(received, asyncio.get_running_loop().time())
         self.pages.expect_flush()
         try:
-            has_changed, has_live_answers = self._dispatch(received)
+            has_changed, has_live_answers = self._dispatch(others)
         finally:
             self.pages.flush()
-        if has_live_answers:
+        if has_live_answers or len(others) < len(received):
             self._run_live()
         if has_changed and self.live and self._delayed_poll is None:
             later = asyncio.get_running_loop().call_later

@@ -115,16 +115,16 @@ class _Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         data = self.partial + data
         batch: list[tuple[int, bytes]] = []
-        at = 0
-        while len(data) - at >= HEADER.size:
+        at, end, header_bytes, part_type = 0, len(data), HEADER.size, SlotType.ANSWER_PART
+        while end - at >= header_bytes:
             length, kind, _ = HEADER.unpack_from(data, at)
-            if not HEADER.size <= length <= frames.FRAME_BYTES_MAX:
+            if not header_bytes <= length <= frames.FRAME_BYTES_MAX:
                 self.leave(failover.TryNext("it is not a leftfold replica"))
                 return
-            if len(data) - at < length:
+            if end - at < length:
                 break
             frame, at = data[at : at + length], at + length
-            if kind != SlotType.ANSWER_PART:
+            if kind != part_type:
                 batch.append((kind, frame))
             elif answer := self.joiner.add(frame):
                 batch.append((SlotType.ANSWER, answer))
@@ -239,6 +239,11 @@ class ClusterLink:
         """
         now_s = asyncio.get_running_loop().time()
         self._liveness.heard(now_s)
+        # This is a shortcut for the usual batch, which has nothing but answers.
+        if batch and self._connection is connection and {kind for kind, _ in batch} <= ANSWERS:
+            self._note_answer(connection)
+            self.listener.cluster_sent(batch)
+            return
         forwarded: list[tuple[int, bytes]] = []
         has_answers = False
         for kind, frame in batch:

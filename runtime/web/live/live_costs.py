@@ -2,7 +2,13 @@
 
 The leader runs a batch of them without a break, and sends the answers as it goes. So the time between two
 answers is the cost of the second, however far away the leader is, and however long the batch has waited.
+The runs of a batch have consecutive numbers, and one number is left out before each batch. So the
+first answer of a batch, which says nothing about its cost, never follows its predecessor's number.
 """
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import repeat
 
 from attrs import define, field
 
@@ -25,11 +31,19 @@ class LiveCosts:
         """The seconds that a run will probably take."""
         return self._means_s.get(message_id, UNKNOWN_S)
 
-    def answered(self, message_id: int, number: int, now_s: float, *, is_first: bool) -> None:
-        """Record that a run has been answered. The first answer of a batch says nothing about the
-        cost."""
-        last_number, last_s = self._last_answer
-        self._last_answer = number, now_s
-        if number == last_number + 1 and not is_first:
-            mean_s = self.of(message_id)
-            self._means_s[message_id] = mean_s + WEIGHT * (now_s - last_s - mean_s)
+    def of_each(self, message_ids: Iterable[int]) -> Iterator[float]:
+        """Do what `of` does for many runs."""
+        return map(self._means_s.get, message_ids, repeat(UNKNOWN_S))
+
+    def answered(
+        self, message_ids: Sequence[int], first_number: int, last_number: int, now_s: float
+    ) -> None:
+        """Record that runs have been answered together. The time since the last answer counts for
+        the first of these runs, and the others count as having taken none."""
+        previous_number, previous_s = self._last_answer
+        self._last_answer = last_number, now_s
+        if first_number == previous_number + 1:
+            mean_s = self.of(message_ids[0])
+            self._means_s[message_ids[0]] = mean_s + WEIGHT * (now_s - previous_s - mean_s)
+        for message_id, count in Counter(message_ids[1:]).items():
+            self._means_s[message_id] = self.of(message_id) * (1 - WEIGHT) ** count

@@ -180,8 +180,6 @@ class Run:
     """The room that the run's frame has left for further callers."""
     watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
     """The watches that the run answers, by each caller's query."""
-    is_first: bool = False
-    """Whether this run begins its batch."""
     frame: bytes = b""
     """A tracked run's frame, which is kept for rechecks."""
 
@@ -229,7 +227,7 @@ class Runs:
 
     def _new_run(self, request: Request) -> Run:
         room_bytes = self.frame_bytes_max - request.frame_bytes
-        self.all.append(Run(request, self.is_tracked, room_bytes, is_first=not self.all))
+        self.all.append(Run(request, self.is_tracked, room_bytes))
         self.cost_s += self.costs.of(request.message_id)
         return self.all[-1]
 
@@ -281,7 +279,7 @@ class LiveQueries:
     _rechecks: Rechecks = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._rechecks = Rechecks(self.results, self._costs)
+        self._rechecks = Rechecks(self.session, self.results, self._costs)
 
     def __len__(self) -> int:
         return len(self._queries)
@@ -507,22 +505,26 @@ class LiveQueries:
             return  # Wait for more room, since pages that start one by one would share no runs.
         running_ids = [run.request.message_id for run in self._in_flight.values()]
         running_ids += [recheck.message_id for recheck in rechecks.values()]
-        if sum(map(self._costs.of, running_ids)) > BATCH_S_MAX / 2:
+        if sum(self._costs.of_each(running_ids)) > BATCH_S_MAX / 2:
             return
         # Rounds and rechecks take turns in going first, so that neither starves the other.
         self._rechecks_go_first = not self._rechecks_go_first
         if not (self._rechecks_go_first and self._send_rechecks(room, now_s)):
             if runs := self._start_rounds(room, now_s):
-                self._rate.borrow(len(runs), now_s)
+                self._begin_batch(len(runs), now_s)
                 self.send(b"".join(map(self._start, runs)))
             else:
                 self._send_rechecks(room, now_s)
+
+    def _begin_batch(self, count: int, now_s: float) -> None:
+        self._rate.borrow(count, now_s)
+        self._last_number += 1  # The gap in the numbers tells LiveCosts that a batch begins.
 
     def _send_rechecks(self, room: int, now_s: float) -> bool:
         """Send a batch of the rechecks that are due, and return whether there were any."""
         due = self._rechecks.take_due(room, BATCH_S_MAX, now_s)
         if due:
-            self._rate.borrow(len(due), now_s)
+            self._begin_batch(len(due), now_s)
             self.send(self._rechecks.start(due, self._last_number + 1, _interval_after(now_s)))
             self._last_number += len(due)
         return bool(due)
@@ -568,12 +570,20 @@ class LiveQueries:
         run.frame = frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version)
         return run.frame
 
+    def take_unchanged(
+        self, received: list[tuple[int, bytes]], now_s: float
+    ) -> list[tuple[int, bytes]]:
+        """Handle the unchanged answers among the cluster's frames, and return the other frames."""
+        return self._rechecks.confirm(received, now_s)
+
     def take(self, frame: frames.Frame, now_s: float) -> None:
-        """Handle an answer or a refusal. A watch that it leaves unanswered joins the next round."""
+        """Handle an answer or a refusal that `take_unchanged` has left. A watch that remains
+        unanswered joins the next round."""
         assert isinstance(frame, (frames.Answer, frames.Refused))
         if recheck := self._rechecks.in_flight.pop(frame.request, None):
-            is_confirmed = self._rechecks.confirms(recheck, frame, now_s)
-            if not is_confirmed and recheck.result.is_suspected:
+            if isinstance(frame, frames.Answer):
+                self._costs.answered([recheck.message_id], frame.request, frame.request, now_s)
+            if recheck.result.is_suspected:
                 self._outdate([recheck.result])
             return
         run = self._in_flight.pop(frame.request, None)
@@ -588,8 +598,7 @@ class LiveQueries:
         elif run.is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             self._is_tracking = False
         else:
-            id = run.request.message_id
-            self._costs.answered(id, frame.request, now_s, is_first=run.is_first)
+            self._costs.answered([run.request.message_id], frame.request, frame.request, now_s)
             self._take_answer(run, frame, now_s)
         for watch in watches:
             watch.page.running_count -= 1

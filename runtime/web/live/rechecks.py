@@ -9,16 +9,24 @@ page's outdated queries are sent to the cluster together (live_queries.py).
 A *run* is one execution of a query, and a *recheck* repeats a result's last run.
 
 The leader sees ordinary live queries, so its budgets and its fair queue apply to each of them.
+The web server handles up to 10,000 rechecks a second, so it sends and confirms them in batches,
+and decodes no answer that is unchanged.
 """
+
+from bisect import bisect_left
+from itertools import accumulate, islice
+from struct import Struct
 
 from attrs import define, field
 
-from ...protocol import client_frames as frames
+from ....actors.protocol.slot_layout import REPLY, SlotType
 from .live_costs import LiveCosts
 from .live_results import Result, Results
 
 NUMBER_AT, NUMBER_BYTES = 24, 8
 """Where the frame of a query has its number."""
+ANSWER_HEAD = Struct("<8x16sQQ4xH")
+"""The session, the number, the index and the status of an ANSWER frame."""
 
 
 @define(eq=False)
@@ -32,14 +40,13 @@ class Recheck:
     tail: bytes
     answer: bytes
     due_s: float
-    is_first: bool = False
-    """Whether this recheck begins its batch."""
 
 
 @define(eq=False)
 class Rechecks:
     """The `Recheck` of each result that is rechecked after a write, instead of being outdated."""
 
+    session: bytes
     results: Results
     costs: LiveCosts
     in_flight: dict[int, Recheck] = field(factory=dict[int, Recheck], init=False)
@@ -60,15 +67,12 @@ class Rechecks:
 
     def take_due(self, count_max: int, cost_s_max: float, now_s: float) -> list[Recheck]:
         """Take the rechecks for one batch, of the results that have been suspected longest."""
-        due: list[Recheck] = []
-        waiting, cost_of = self.results.awaiting_recheck, self.costs.of
-        for result in waiting:
-            recheck = self._by_result[result]
-            if recheck.due_s <= now_s:
-                due.append(recheck)
-                cost_s_max -= cost_of(recheck.message_id)
-                if len(due) >= count_max or cost_s_max <= 0:
-                    break
+        waiting = self.results.awaiting_recheck
+        rechecks = map(self._by_result.__getitem__, waiting)
+        due = [*islice((each for each in rechecks if each.due_s <= now_s), count_max)]
+        # The batch ends with the first recheck that reaches the limit of its cost.
+        totals_s = [*accumulate(self.costs.of_each([each.message_id for each in due]))]
+        del due[bisect_left(totals_s, cost_s_max) + 1 :]
         for recheck in due:
             del waiting[recheck.result]
         return due
@@ -79,19 +83,28 @@ class Rechecks:
         for number, recheck in enumerate(due, first_number):
             self.in_flight[number] = recheck
             recheck.due_s = next_due_s
-            recheck.is_first = number == first_number
             parts += recheck.head, number.to_bytes(NUMBER_BYTES, "little"), recheck.tail
         return b"".join(parts)
 
-    def confirms(
-        self, recheck: Recheck, answer: frames.Answer | frames.Refused, now_s: float
-    ) -> bool:
-        """Make the result valid again if its answer is the same. Returns whether it is."""
-        if type(answer) is not frames.Answer:
-            return False
-        self.costs.answered(recheck.message_id, answer.request, now_s, is_first=recheck.is_first)
-        return (
-            answer.body == recheck.answer
-            and not answer.status
-            and self.results.clear_suspicion(recheck.result, answer.index)
-        )
+    def confirm(self, received: list[tuple[int, bytes]], now_s: float) -> list[tuple[int, bytes]]:
+        """Make each result valid again whose answer has come back the same. `received` has frames
+        from the cluster, each with its type. Returns all of them that have confirmed nothing."""
+        in_flight, clear_suspicion = self.in_flight, self.results.clear_suspicion
+        if not in_flight:
+            return received
+        answer_type, body_at = SlotType.ANSWER, REPLY.size
+        others: list[tuple[int, bytes]] = []
+        numbers: list[int] = []
+        for kind, frame in received:
+            if kind == answer_type:
+                session, number, index, status = ANSWER_HEAD.unpack_from(frame)
+                recheck = in_flight.get(number) if session == self.session and not status else None
+                is_same = recheck is not None and frame[body_at:] == recheck.answer
+                if is_same and clear_suspicion(in_flight[number].result, index):
+                    numbers.append(number)
+                    continue
+            others.append((kind, frame))
+        if numbers:
+            message_ids = [in_flight.pop(number).message_id for number in numbers]
+            self.costs.answered(message_ids, numbers[0], numbers[-1], now_s)
+        return others

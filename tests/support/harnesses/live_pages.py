@@ -37,10 +37,13 @@ class LivePages:
         self.deliveries.append((page, index, {n: a for n, a in self.shown.items() if n[0] == page}))
         return True
 
-    def _answer(self, frame):
+    def _answer_frame(self, frame):
         machine = self.fold.machine
         slot = machine.query(frame, machine.state.index)
-        return frames.decode(slot[: int.from_bytes(slot[:4], "little")])
+        return slot[: int.from_bytes(slot[:4], "little")]
+
+    def _answer(self, frame):
+        return frames.decode(self._answer_frame(frame))
 
     def watch(self, page, key, query, caller=""):
         """Returns the name under which `shown` has its answer."""
@@ -66,8 +69,9 @@ class LivePages:
         """Answer the oldest runs, or all. Returns how many."""
         due = self.sent[:count]
         del self.sent[:count]
-        for frame in due:
-            self.live.take(self._answer(frame), self.now_s)
+        received = [(SlotType.ANSWER, self._answer_frame(frame)) for frame in due]
+        for _, frame in self.live.take_unchanged(received, self.now_s):
+            self.live.take(frames.decode(frame), self.now_s)
         return len(due)
 
     def refuse(self):

@@ -8,7 +8,7 @@ from whispers import CountOf, Say, TimeOf, Total, app
 from leftfold import Folded
 from leftfold.actors.machine.recording import change_log
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind, SlotType
 from leftfold.actors.system_messages.web_requests import Outcome, ReadChanges
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.live.live_queries import (
@@ -61,8 +61,9 @@ class Pages:
         sent, self.sent = self.sent, []
         for frame in sent:
             answer = machine.query(frame, index)
-            (decoded,) = frames.Decoder().receive(answer[: int.from_bytes(answer[:4], "little")])
-            self.live.take(decoded, self.now_s)
+            answer = answer[: int.from_bytes(answer[:4], "little")]
+            if self.live.take_unchanged([(SlotType.ANSWER, answer)], self.now_s):
+                self.live.take(frames.decode(answer), self.now_s)
         return len(sent)
 
     def take_counts(self) -> list[tuple[str, int]]:
