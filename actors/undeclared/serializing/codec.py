@@ -204,6 +204,10 @@ class GraphCodec:
         """Find what an actor leads to without passing through one of its objects."""
         return _native.Census(instance, self._forms, barrier)
 
+    def census_with_holders(self, instance: object) -> _native.Census:
+        """Find what an actor leads to, and which objects refer to each of those."""
+        return _native.Census(instance, self._forms, None, True)
+
     def check_round_trip(self, body: bytes) -> None:
         """Raise unless reading a serialized graph and writing it again gives the same bytes."""
         if self.write(self.read_untracked(body)[0]) != body:

@@ -294,10 +294,13 @@ static int write_part(struct writer *self, PyObject *value)
     if (known->kind >= AN_OBJECT)
         return write_reference(self, value);
     /* A caller that sets `values` collects the values without identity, and wants each of them visited only once. */
-    if (self->values && known->kind != A_LEAF) {
-        if (find_object(self->values, value, 0, NULL))
+    struct object_map *visited = known->kind != A_LEAF ? self->values : NULL;
+    if (self->named && (known->key == Py_None || PyType_Check(value)))
+        visited = self->named;
+    if (visited) {
+        if (find_object(visited, value, 0, NULL))
             return 1;
-        if (!map_object(self->values, value, 0, NULL))
+        if (!map_object(visited, value, 0, NULL))
             return 0;
     }
     if (Py_EnterRecursiveCall(" while writing a heap"))

@@ -45,6 +45,8 @@ struct writer {
     /* Unless this is NULL, it receives the tuples, frozensets and records without identity, and each is written only
      * once. */
     struct object_map *values;
+    /* The same for classes and constants. A caller that drops the bytes sets it, since finding a name calls Python. */
+    struct object_map *named;
     struct known_class classes[CLASSES_CACHED];
 };
 
