@@ -26,6 +26,7 @@ trial_run.py     runs that function, with the step's build and with the current 
 values.py        state as rows of text
 object_texts.py  the same for shared and undeclared objects, with their numbers
 object_views.py  such objects around one step: their parts, who refers to them, and what changed
+step_changes.py  finds those changes
 last_write.py    the last step that changed a value among such objects
 object_source.py such objects as the statements of a test
 ordering.py      the order of a column in the grid of actors

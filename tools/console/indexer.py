@@ -289,7 +289,8 @@ class Indexer:
         self._write()
         self._commit()
         skips, load = self.history.skips, self.builds.load
-        travel = TimeTravel(self.machine, self.work, self.copy.tell(), skips, load)
+        position = self._changes.position
+        travel = TimeTravel(self.machine, position, self.work, self.copy.tell(), skips, load)
         travel.app_name = self.app_name or self.history.identity.app
         self.checkpoints.add(self.step, travel.answer)
         database = self._write()

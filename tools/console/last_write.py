@@ -28,6 +28,7 @@ from attrs import define, field
 
 from ...actors import App, _native
 from ..objects.graph import Writes
+from ..objects.references import with_serial
 from ..objects.values import ABSENT, Values, buffer_contents, labeled
 from .object_texts import ObjectTexts
 from .object_views import follow, split_at_anchor
@@ -81,7 +82,8 @@ class LastWrite:
             self._texts = ObjectTexts(Values(app))
         self._written_at.update(dict.fromkeys(writes, position))
         # Kind 1: follow the path again if it may lead elsewhere now.
-        if is_replaced or self._anchor is None or not self._holders.isdisjoint(writes):
+        may_differ = is_replaced or self._anchor is None or not self._holders.isdisjoint(writes)
+        if may_differ:
             old, was = self._value, self._text
             self._follow_path()  # This sets `_value` and `_text` to the new ones.
             # A value with an identity, such as a list, has changed if another object is in its
@@ -92,9 +94,10 @@ class LastWrite:
                 self._change = {"position": position, "was": was, "text": self._text}
         # Kind 2: compare the buffers with `content`, their copy from before the step. If this step
         # has replaced the value, that says more, and is kept.
-        content, self._content = self._content, buffer_contents(self._value)
-        if content != self._content and self._change.get("position") != position:
-            self._change = {"position": position, "is_inside": True}
+        if self._content or may_differ:
+            content, self._content = self._content, buffer_contents(self._value)
+            if content != self._content and self._change.get("position") != position:
+                self._change = {"position": position, "is_inside": True}
         writes.clear()
 
     def result(self) -> Row:
@@ -129,9 +132,8 @@ class LastWrite:
         # For an actor, `serial_of` returns the next serial to be given out.
         if serial >= _native.serial_of(self._actor):
             return None
-        # All of the actor's objects that have an identity. The first is the actor itself.
-        entries = self._app.actor_type(type(self._actor)).graph_codec.entries_of(self._actor)[1:]
-        return next((entry for entry in entries if _native.serial_of(entry) == serial), ABSENT)
+        graph_codec = self._app.actor_type(type(self._actor)).graph_codec
+        return with_serial(graph_codec.entries_of(self._actor), serial)
 
     def _addresses(self, value: object) -> list[int]:
         """Return the addresses under which the undo log may name a value: its own, and that of its

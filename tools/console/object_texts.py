@@ -24,7 +24,8 @@ from attrs import define, field
 from ...actors import _native
 from ...actors.codec.datetimes import text_with_zone
 from ..objects.cells import TYPED_CLASSES
-from ..objects.graph import FormerParts, Graph, Place
+from ..objects.graph import Node
+from ..objects.references import Link, References
 from ..objects.values import ABSENT, Values, is_container, is_set
 from . import values as plain
 
@@ -41,15 +42,30 @@ def _is_mapping(value: object) -> bool:
 
 
 @define(eq=False)
+class Numbers:
+    """The numbers in parentheses, which an object keeps on both sides of a step."""
+
+    before: References
+    _added: dict[int, int] = field(factory=dict[int, int], init=False)
+    """The numbers of the objects that the step has added, by `id`."""
+
+    def of(self, value: object) -> int:
+        """Return an object's rank before the step, or else a number above all ranks."""
+        if (rank := self.before.rank_of(value)) is not None:
+            return rank
+        return self._added.setdefault(id(value), len(self.before.objects) + len(self._added))
+
+
+@define(eq=False)
 class ObjectTexts:
     """The texts of one actor's values."""
 
     values: Values
-    graph: Graph | None = None
-    former: FormerParts = field(factory=FormerParts)
-    """The parts to show instead of the present ones (`Update.former`)."""
-    former_numbers: dict[int, int] = field(factory=dict[int, int])
-    """The numbers of the values that the graph no longer has, by `id`."""
+    references: References | None = None
+    numbers: Numbers | None = None
+    """Without `references` and `numbers`, only objects with a serial get a number."""
+    former: dict[int, Node] = field(factory=dict[int, Node], init=False)
+    """The copies whose parts are shown instead of the present ones, by the `id` of their objects."""
     has_met_large: bool = field(default=False, init=False)
     """Whether a text has left out most of a container."""
 
@@ -57,7 +73,9 @@ class ObjectTexts:
         """Yield the attributes and the items of a value, without copying a large container."""
         if not self.values.has_parts(value) or type(value) is MethodType:
             return
-        attributes, items = self.former.get(id(value)) or (self.values.attributes(value), value)
+        copy = self.former.get(id(value))
+        attributes = copy.attributes if copy else self.values.attributes(value)
+        items: Any = copy.items if copy else value
         if self.values.is_object(value):
             yield from ((True, name, part) for name, part in attributes.items())
         if is_set(value):
@@ -93,13 +111,12 @@ class ObjectTexts:
         is_ambiguous = isinstance(holder, dict | set | frozenset) and label in holder
         return f"{label} ({type(key).__name__})" if is_ambiguous else label
 
-    def labels(self, path: list[Place]) -> list[str]:
-        """Return the path that the page uses for these places."""
-        labels: list[str] = []
-        for node, is_attribute, key in path:
-            label = self.label(node.value, is_attribute, key)
-            labels.append(self.anchored(label, node.get(is_attribute, key)))
-        return labels
+    def labels(self, path: list[Link]) -> list[str]:
+        """Return the path that the page uses for these links."""
+        return [
+            self.anchored(self.label(holder, is_attribute, key), value)
+            for holder, is_attribute, key, value in path
+        ]
 
     def anchored(self, label: str, value: object) -> str:
         """Return the step of a path that leads to this object at every position of the log."""
@@ -127,13 +144,11 @@ class ObjectTexts:
         name = value.__class__.__name__
         if serial := self._serial(value):
             return f"{name} #{serial}"
-        node = self.graph.nodes.get(id(value)) if self.graph else None
-        # The graph gives negative numbers to the values that have no serial.
-        number = node.number if node else self.former_numbers.get(id(value), 0)
-        if self.values.is_object(value):
-            is_plain_tuple = value.__class__ in (tuple, frozenset)
-            return f"{name} ({-number})" if number else "" if is_plain_tuple else name
-        return f"{name} ({-number})" if node and len(node.referrers) > 1 else ""
+        count = self.references.count_of(value) if self.references else 0
+        is_object = self.values.is_object(value)
+        if self.numbers and count > (0 if is_object else 1) and (number := self.numbers.of(value)):
+            return f"{name} ({number})"
+        return name if is_object and value.__class__ not in (tuple, frozenset) else ""
 
     def text(self, value: Any, depth: int = 0) -> str:
         """Return a short form of a value. Inside another value, a numbered object is only named."""

@@ -34,16 +34,20 @@ from ...actors.snapshot.reader import LoadBuild
 from ...runtime.builds.source_archive import SourceArchive
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
+from ..history.batches import RUN_KINDS
 from ..history.fold import cut, with_watch
 from ..history.outputs import by_ordinal, describe, output_text
 from ..history.steps import Step, Steps
 from ..objects.graph import noting_writes
+from ..objects.references import References
+from ..objects.values import Values
 from . import values
 from .checkpoints import in_fork
 from .index_files import Entry, entries_from
 from .last_write import LastWrite
 from .object_views import ObjectView
 from .reproduction import NOT_REPRODUCED, Actor, Reproduction, timers_of
+from .step_changes import Rehearsal, Written
 from .tracing import Tracer
 from .values import ABSENT, Row
 
@@ -65,6 +69,8 @@ class TimeTravel:
     """The machine after a whole entry, and where to find the entries that follow."""
 
     machine: Machine
+    position: memoryview
+    """Where `machine` notes the index and the ordinal of the running step."""
     work: Path
     offset: int
     """Where the next entry begins in the copy of the log that the indexer keeps in `work`."""
@@ -105,18 +111,21 @@ class TimeTravel:
         """Like `view`, for an actor with shared or undeclared objects."""
         captured: list[tuple[ObjectView, dict[str, Row]]] = []
 
-        def before() -> None:
-            view = ObjectView(*self._instance(actor))
+        def before(written: Written) -> None:
+            view = ObjectView(*self._instance(actor), written)
             captured.append((view, view.listing(path, find)))
-            writes.clear()
 
         def after() -> Row:
             view, listing = captured[0]
-            view.finish(*self._instance(actor), writes)
+            view.finish(*self._instance(actor))
             return view.describe(path, find, listing)
 
-        with noting_writes() as writes:
-            return self._around(position, before, after).after
+        if position is None:
+            before([])
+            return after()
+        step = self._advance(position[0]), position[1]
+        (written,) = self._rehearse(*step, [actor])
+        return self._run(*step, partial(before, written), after).after
 
     def last_write(self, position: Position, actor: list[str], path: list[str]) -> Row:
         """Like `last_change`, for an actor with shared or undeclared objects."""
@@ -181,6 +190,7 @@ class TimeTravel:
         """
         entry, tracers = self._advance(position[0]), list[Tracer]()
         used = self._used_actors(entry, position[1]) if finds_owners else []
+        written = self._rehearse(entry, position[1], graphs)
 
         def capture() -> tuple[dict[int, Timer], list[bytes]]:
             bodies = [
@@ -193,8 +203,8 @@ class TimeTravel:
 
         def before() -> Any:
             captured = capture()
-            views.extend(ObjectView(*self._instance(actor)) for actor in graphs)
-            writes.clear()
+            for actor, ranks in zip(graphs, written, strict=True):
+                views.append(ObjectView(*self._instance(actor), ranks))
             tracers.append(Tracer(self.machine.app, self._sources()))
             tracers[0].start()
             return captured
@@ -202,14 +212,13 @@ class TimeTravel:
         def after() -> Any:
             tracers[0].stop()
             for actor, view in zip(graphs, views, strict=True):
-                view.finish(*self._instance(actor), writes)
+                view.finish(*self._instance(actor))
                 rows = view.change_rows(values.DIFFERENCES_MAX)
                 changes.extend({"actor": actor[0], "key": actor[1]} | row for row in rows)
             return capture()
 
         views, changes = list[ObjectView](), list[Row]()
-        with noting_writes() as writes:
-            run = self._run(entry, position[1], before, after)
+        run = self._run(entry, position[1], before, after)
         (old_timers, old), (new_timers, new), outputs, _ = run
         described = [describe(slot, self.machine.app) for slot in outputs]
         has_more = any(len(view.changes) > values.DIFFERENCES_MAX for view in views)
@@ -270,24 +279,23 @@ class TimeTravel:
         return spelled_out
 
     def _replay_steps(self, last: Position, finished: Callable[[Position], None]) -> None:
-        """Replay up to a position, and call `finished` at least once after each step up to there."""
-        running: Position = (0, 0)
+        """Replay up to a position, and call `finished` at least once after each step up to there
+        that has reached an actor. This uses no watch, which would take commands off the fast path.
+        """
+        changed, last = set[Any](), (last[0], last[1])
 
-        def finish() -> None:
-            if running <= tuple(last):
-                finished(running)
+        def finish_step() -> None:
+            changed.clear()
+            if entry.kind in RUN_KINDS and (step := (entry.index, self.position[1])) <= last:
+                finished(step)
 
-        def watch(ordinal: int) -> None:
-            nonlocal running
-            finish()
-            running = self.machine.state.index, ordinal
-
-        self._watch(watch)
+        self.machine.follow_changes(changed, finish_step)
         while self.machine.state.index < last[0]:
             entry = next(self._entries)
-            running = entry.index, 0
             self.machine.apply_entry(*entry)
-            finish()
+            finish_step()
+            if entry.kind not in RUN_KINDS:  # The whole entry is one step, such as an upgrade.
+                finished((entry.index, 0))
 
     def _used_actors(self, entry: Entry, ordinal: int) -> list[Actor]:
         """Return the actors that a step of the next entry reads or changes. The step runs in a
@@ -305,6 +313,35 @@ class TimeTravel:
             return {"actors": [(id, key.hex()) for id, key in sorted(keyed)]}
 
         return [(id, bytes.fromhex(key)) for id, key in in_fork(run)["actors"]]
+
+    def _rehearse(self, entry: Entry, ordinal: int, actors: list[list[str]]) -> list[Written]:
+        """Return which objects of each actor a step of the next entry writes. The step runs in a
+        fork, so the machine here stays before the entry.
+        """
+        if not actors or entry.kind not in RUN_KINDS:
+            return [None for _ in actors]
+
+        def run() -> Row:
+            rehearsals: list[Rehearsal | None] = []
+
+            def before() -> None:
+                for app, instance in map(self._instance, actors):
+                    references = (
+                        None if instance is None else References(app, Values(app), instance)
+                    )
+                    rehearsals.append(references and Rehearsal(references))
+                writes.clear()
+
+            def after() -> list[Written]:
+                return [
+                    rehearsal and rehearsal.written(self._instance(actor)[1], writes)
+                    for rehearsal, actor in zip(rehearsals, actors, strict=True)
+                ]
+
+            with noting_writes() as writes:
+                return {"written": self._run(entry, ordinal, before, after).after}
+
+        return in_fork(run)["written"]
 
     def _around(
         self, position: Position | None, before: Callable[[], Any], after: Callable[[], Any]

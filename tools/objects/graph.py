@@ -1,6 +1,6 @@
 """The objects and containers of one actor, with the references between them.
 
-The mirror and the console need to know what a command has changed among an actor's Python objects,
+The mirror needs to know what a command has changed among an actor's Python objects,
 without walking all of them. So a `Graph` has a `Node` for each object and container, with a copy of
 its attributes and items. A *place* is one attribute or item of a node, which is its *holder*. The
 state machine says which objects were written (`Writes`), and `update` compares those with their
@@ -45,7 +45,6 @@ unknown. Ellipsis stands for a key that was added (machine/recording/written_obj
 """
 ANY_OBJECT = 0
 """The address in `Writes` which says that any object may have been replaced."""
-FormerParts = dict[int, tuple[dict[str, Any], Items | None]]
 Place = tuple["Node", bool, Any]
 """An attribute or an item: its holder, whether it is an attribute, and its *label*, which is its
 name, key or position.
@@ -109,8 +108,6 @@ class Update:
     removed: list[Node] = field(factory=list[Node])
     former_classes: dict[Node, type] = field(factory=dict[Node, type])
     """The former class of each object that has been given another."""
-    former: FormerParts = field(factory=FormerParts)
-    """The former attributes and items of each value that was compared as a whole, by `id`."""
 
 
 class Graph:
@@ -230,19 +227,18 @@ class Graph:
     def _compare(self, node: Node, keys: list[Any] | None, update: Update) -> None:
         attributes, items = node.attributes, node.items
         node.attributes = self._read_attributes(node)
-        update.changes += _mapping_changes(node, True, attributes, node.attributes)
+        update.changes += mapping_changes(node, True, attributes, node.attributes)
         if keys and any(key is ... for key in keys):
             keys = _with_newest_keys(node.value, keys)
         # If the written keys are known, compare only those. Otherwise copy and compare all items.
         if isinstance(items, dict) and keys is not None:
             update.changes += _update_keys(node, items, keys)
             return
-        update.former[id(node.value)] = attributes, items
         node.items = self.values.items(node.value)
         if isinstance(items, list) and isinstance(node.items, list):
             update.changes += _sequence_changes(node, items, node.items)
         elif isinstance(items, dict) and isinstance(node.items, dict):
-            update.changes += _mapping_changes(node, False, items, node.items)
+            update.changes += mapping_changes(node, False, items, node.items)
 
     def _buffer_changes(self, others: list[Change]) -> list[Change]:
         """Return the changes of bytearrays and arrays, except in the places that the `others`
@@ -333,9 +329,10 @@ def _sequence_changes(node: Node, old: list[Any], new: list[Any]) -> Iterator[Ch
         yield Change((node, False, at), ABSENT, new[at])
 
 
-def _mapping_changes(
+def mapping_changes(
     node: Node, is_attribute: bool, old: dict[Any, Any], new: dict[Any, Any]
 ) -> Iterator[Change]:
+    """Yield the differences between two copies of a node's attributes, or of its keyed items."""
     if not SCALAR_CLASSES.issuperset(map(type, old)):
         old = dict(old)
         new_keys = dict(zip(new, new, strict=True))

@@ -268,16 +268,20 @@ def test_the_page_shows_a_slow_search_an_odd_key_and_a_trailing_space(running):
     with browser() as tabs:
         page = tabs.open()
         page.go(running.url)
-        click(page, "#actors .row", "ACME")
-        shows(page, "#fields", 'extras{$ref: "book"}')
         page.run("""const send = fetch;
-            window.held = Promise.withResolvers();
-            window.fetch = (url, ...rest) =>
-                url === "api/change" ? held.promise.then(() => send(url, ...rest)) : send(url, ...rest);
+            window.held = Object.fromEntries(
+                ["actor", "change", "explain"].map((route) => [`api/${route}`, Promise.withResolvers()]));
+            window.fetch = async (url, ...rest) => (await held[url]?.promise, send(url, ...rest));
             null""")
+        click(page, "#actors .row", "ACME")
+        shows(page, "#fields [role=status]", "Reading the actor")
+        page.run("held['api/actor'].resolve()")
+        shows(page, "#fields", 'extras{$ref: "book"}')
         click(page, "#fields .row", "extras")
         shows(page, "#searching", "Searching for the last change of extras")
-        page.run("held.resolve()")
+        page.run("held['api/change'].resolve()")
+        shows(page, "#detail [role=status]", "Replaying the command")
+        page.run("held['api/explain'].resolve()")
         shows(page, "#detail .note", "This command wrote inside extras")
         dark = {"name": "prefers-color-scheme", "value": "dark"}
         page.call("Emulation.setEmulatedMedia", features=[dark])

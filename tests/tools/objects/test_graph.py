@@ -5,18 +5,22 @@ from collections import Counter, OrderedDict, deque
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cache
+from itertools import islice, product
 from typing import Any, NamedTuple
 
 import pytest
-from pydantic import SecretStr
+from pydantic import BaseModel, SecretStr
 
 from leftfold import Actor, App, Folded, Rejected, command
+from leftfold.tools.console.object_views import ObjectView
+from leftfold.tools.console.step_changes import Rehearsal
 from leftfold.tools.mirror import object_rows
 from leftfold.tools.mirror.layout import layouts_of
 from leftfold.tools.mirror.object_copy import ObjectCopy
 from leftfold.tools.mirror.object_layouts import ObjectLayouts
 from leftfold.tools.mirror.selection import Selection
 from leftfold.tools.objects.graph import Graph, noting_writes
+from leftfold.tools.objects.references import References
 from leftfold.tools.objects.values import Values
 
 
@@ -40,6 +44,10 @@ class Badge:
 
 class Color(Enum):
     RED = 1
+
+
+class Model(BaseModel):
+    pass
 
 
 class Tile(NamedTuple):
@@ -128,6 +136,16 @@ class House(Actor[str]):
         self.frame.pixels[0][0] += 1
 
     @command
+    def hide(self) -> None:
+        self.entrance.door = model = Model()
+        self.entrance.line.append([[model.model_fields_set]])
+        self.entrance.secret = Model()
+
+    @command
+    def copy_pair(self) -> None:
+        self.entrance.pair = (*[*self.entrance.pair],)
+
+    @command
     def toggle(self, number: int) -> None:
         if self.entrance.by_key.pop(ALIKE_KEYS[number], None) is None:
             self.entrance.by_key[ALIKE_KEYS[number]] = number
@@ -182,6 +200,72 @@ def test_an_updated_graph_equals_a_new_one(seed):
         assert references(graph) == references(Graph(values, house))
         assert all(graph.path_to(node)[0][0] is graph.root for node in [*graph.nodes.values()][1:])
     assert removed_count
+
+
+def test_references_agree_with_the_graph():
+    for fold, _ in islice(histories(2), 9, None, 10):
+        values, house = Values(fold.app), fold.actor(House, "h")
+        graph, found = Graph(values, house), References(fold.app, values, house)
+        assert references(graph) == {
+            id(each): {(id(link.holder), *link[1:3]) for link in found.links_to(each)}
+            for each in found.objects
+        }
+        for node in graph.nodes.values():
+            assert len(found.path_to(node.value)) == len(graph.path_to(node))
+
+
+def test_no_path_leads_through_a_hidden_attribute():
+    fold = Folded(app)
+    fold.at(House, "h").hide()
+    found = References(fold.app, Values(fold.app), fold.actor(House, "h"))
+    room = found.actor.entrance
+    path = found.path_to(room.door.model_fields_set)
+
+    assert [link.key for link in path] == ["entrance", "line", 0, 0, 0]
+    assert found.path_to(room.secret.model_fields_set) is None
+
+
+def rehearsed_view(folds, command):
+    """Rehearse a command in the first Folded. Return the console's view of it in the second, with
+    the ranks that it writes, and its changes according to a whole graph."""
+    (rehearsing, fold), values = folds, Values(app)
+    rehearsal = Rehearsal(References(app, values, rehearsing.actor(House, "h")))
+    with noting_writes() as writes:
+        rehearsing.ask("h", command)
+    written = rehearsal.written(rehearsing.actor(House, "h"), writes)
+    house = fold.actor(House, "h")
+    view, graph = ObjectView(app, house, written), Graph(values, house)
+    fold.ask("h", command)
+    view.finish(app, fold.actor(House, "h"))
+    return view, written, graph.update(None).changes
+
+
+def two_folds(*commands):
+    folds = Folded(app, strict=False), Folded(app, strict=False)
+    for fold, message in product(folds, commands):
+        fold.ask("h", message)
+    return folds
+
+
+def test_the_console_finds_every_changed_object_by_copying_only_the_written_ones():
+    folds, compared_count = two_folds(House.change(0)), 0
+    for seed in range(0, 120, 2):
+        view, written, expected = rehearsed_view(folds, House.change(seed))
+        if written is not None:
+            holders = [{id(each.place[0].value) for each in it} for it in (view.changes, expected)]
+            assert holders[0] == holders[1]
+            assert len(view.change_rows(100)) == len(view.changes)
+            compared_count += len(written) < len(view.texts.references.objects) / 2
+    assert compared_count > 20
+
+
+def test_the_console_sees_writes_inside_buffers_and_no_change_in_an_equal_tuple():
+    folds = two_folds(House.hang())
+    rows = rehearsed_view(folds, House.paint_in_tuples())[0].change_rows(100)
+
+    assert sorted(row["path"][-1] for row in rows) == ["0", "door", "pixels"]
+    assert all(row["was"] != row["text"] for row in rows if row["path"][-1] == "0")
+    assert rehearsed_view(folds, House.copy_pair())[0].changes == []
 
 
 @cache

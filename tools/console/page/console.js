@@ -56,6 +56,19 @@ async function nothing(text, waits) {
   return empty(waits || (await api("overview")).generation !== generation ? WAITING : text);
 }
 
+// Returns the result of `work`. If that takes long, `notice` stands in the pane until it is drawn again.
+async function withNotice(selector, notice, isWanted, work) {
+  const showing = setTimeout(() => isWanted() && $(selector).replaceChildren(notice), PROGRESS_AFTER_MS);
+  try {
+    return await work();
+  } finally {
+    clearTimeout(showing);
+  }
+}
+
+const waitingFor = (text) =>
+  h("p.empty", { role: "status" }, `${text}… `, h("progress", { ariaLabel: text }));
+
 // Draws `make(inputs)` into an element when the inputs have changed. One request is in flight at a
 // time, so dragging the slider skips positions instead of queueing them. Keyboard focus is kept.
 function pane(selector, make) {
@@ -224,9 +237,16 @@ const labels = (path) =>
   path.map(stepName).flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
 const marked = (text, was) => [h("mark", {}, text ?? "(removed)"), was && " ", was && h("del", {}, was)];
 
+let shownValue = null; // The actor and the path whose fields are shown.
+
 const drawFields = pane("#fields", async ({ field, waits, ...query }) => {
+  const wantedValue = JSON.stringify([query.actor, query.key, query.path]);
+  // The fields of the same value stay until newer ones arrive, since a busy actor is redrawn all the time.
+  const isOpening = wantedValue !== shownValue;
+  shownValue = wantedValue;
   if (query.actor === null) return [];
-  const { exists, rows, size, step, title, referrers, referrers_count } = await api("actor", query);
+  const { exists, rows, size, step, title, referrers, referrers_count } =
+    await withNotice("#fields", waitingFor("Reading the actor"), () => isOpening, () => api("actor", query));
   $("#item-search").hidden = size < 20 && !query.search;
   if (!exists) return nothing("It does not exist at this position.", waits);
   const item = ({ path, text, was }) => h("span.item", {}, labels(path), ": ", marked(text, was));
@@ -341,15 +361,12 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     const progress = h("progress", { ariaLabel: "Share of the log that has been searched" });
     const searching = h("p.empty", { id: "searching", role: "status" },
       `Searching for the last change of ${name}… `, progress);
-    const showing = setTimeout(() => isWanted() && $("#detail").replaceChildren(searching), PROGRESS_AFTER_MS);
-    try {
+    await withNotice("#detail", searching, isWanted, async () => {
       while ("resume" in change && isWanted()) {
         if (change.resume < step) progress.value = 1 - change.resume / step;
         change = await api("change", { at: change.resume, actor, key, path: [...path, field] });
       }
-    } finally {
-      clearTimeout(showing);
-    }
+    });
     if (!change.step) return empty(`No earlier command in the log changed ${name}.`);
     step = change.step;
     note = h("p.note", {}, change.is_inside ? "This command wrote inside " : "This command changed ",
@@ -359,7 +376,8 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
       ". ",
       h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
   }
-  const detail = await api("explain", { step });
+  const detail = await withNotice("#detail", waitingFor("Replaying the command"), isWanted,
+    () => api("explain", { step }));
   const actorLink = (target) =>
     link(`${target.actor} ${named(target.key)}`, () => openActor(target.actor, target.key, { at: step, step }));
   const part = (title, rows) => rows.length > 0 && [h("h3", {}, title), table("table.values", null, rows)];
