@@ -12,6 +12,9 @@ encoded at that moment anyway.
 On the wire a message is its id, its version, and a msgpack map of its fields. A field that is added
 later needs a default. For any other change, increase the version and say how older versions are
 read (versions.py). The App knows which actor takes a message.
+
+The file has the decorators `@message` and `@event`, then `make_message` with its helpers, and last
+the functions that read what those have recorded on a class.
 """
 
 import dataclasses
@@ -102,6 +105,7 @@ def message_decorator(
     check_version(version, oldest, f"@message(id={id}, ")
 
     def decorate(cls: type) -> type:
+        # A class with an id needs names only if it has former ones.
         names = (cls.__name__, *former_names(was)) if id is None or was else ()
         make = _mark_model if takes_models and is_model(cls) else make_message
         return make(cls, id, names, version, oldest)
@@ -201,11 +205,14 @@ def make_message(
     An *implicit* class is one that leftfold has written, for the arguments or the reply of a
     method. An app may have thousands of them. To save time at import, they share one set of methods
     where attrs would compile new ones for each, and they skip the checks that they cannot fail.
+
+    A class that has nothing but fields gets no `__init__`: C constructs its instances.
     """
     check_body(cls, "message")
     _check_inherits_no_message(cls)
     is_built_in_c = _has_fields_only(cls)
     has_own_init = is_implicit and "__init__" in vars(cls)
+    source_class = _with_native_base(cls) if is_built_in_c else cls
     defined = attrs.define(
         init=not is_built_in_c and not has_own_init,
         slots=True,
@@ -216,7 +223,7 @@ def make_message(
         unsafe_hash=not is_implicit,
         weakref_slot=False,
         field_transformer=with_own_defaults,
-    )(_inheriting(cls) if is_built_in_c else cls)
+    )(source_class)
     if is_implicit:
         _share_methods(defined)
     if is_built_in_c:
@@ -309,6 +316,7 @@ def is_boxed(cls: type) -> bool:
 def is_implicit(cls: type) -> bool:
     """Return whether leftfold has written this class, for the arguments or the reply of a
     method."""
+    # Only implicit classes get the shared `_repr`.
     return is_boxed(cls) or cls.__dict__.get("__repr__") is _repr
 
 
@@ -321,12 +329,12 @@ def _has_fields_only(cls: type) -> bool:
         and not any(
             isinstance(value, (FunctionType, classmethod, staticmethod, property))
             for name, value in vars(cls).items()
-            if not name.startswith("__annotate")
+            if not name.startswith("__annotate")  # Python's own function for the annotations.
         )
     )
 
 
-def _inheriting(cls: C) -> C:
+def _with_native_base(cls: C) -> C:
     """Return the class, or a copy of it, with the base class in C that constructs instances."""
     if cls.__bases__ == (_native.Message,):
         return cls
@@ -387,8 +395,9 @@ def message_class(target: Any) -> type:
 
 
 def as_inherited(message: Any, actor: type) -> Any:
-    """Return the same call as a message of this actor class, if the message was built on one of the
-    class's bases."""
+    """Convert the message of a base class's method to the message of the same method in `actor`.
+    Each actor class has its own message classes, even for the methods that it inherits. Any other
+    message is returned as it is."""
     owner, name = getattr(message, "__method__", (None, ""))
     method = getattr(actor, name, None) if owner in actor.__mro__[1:] else None
     if not isinstance(method, _native.Method):

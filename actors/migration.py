@@ -118,6 +118,7 @@ def migration(
 
 
 def _as_command(function: Any, was: str | Iterable[str], kind: str) -> Any:
+    """Turn a function into an internal command. `kind` describes the function in the error."""
     method: object = cast(Any, command(internal=True, was=was))(function)
     if type(method) is not _native.Method or attrs.fields(method.message):
         raise DefinitionError(
@@ -161,6 +162,8 @@ def inverse(
     Each result is converted forward again. If that does not give the stored value, as with 1,050 cents
     above, the rollback is refused without `--drop-values`.
     """
+    # `conversion` is either a migration, which has a message class, or an upcaster, which may be
+    # wrapped in a staticmethod or a classmethod.
     message = cast(Any, conversion.message if isinstance(conversion, _native.Method) else None)
     upcaster: Any = getattr(conversion, "__func__", conversion)
     is_migration = "__migration__" in getattr(message, "__dict__", ())
@@ -186,9 +189,11 @@ def inverse(
 
 def source_of(function: FunctionType) -> str:
     """Return the source code of a function, or "" if its module has no source."""
-    code, module, lines = function.__code__, function.__globals__, list[str]()
+    code = function.__code__
+    lines: list[str] = []
+    # Ask the module's loader first, since a build from the log may have no file.
     with suppress(KeyError, AttributeError, ImportError):
-        spec = module["__spec__"]
+        spec = function.__globals__["__spec__"]
         lines = [f"{line}\n" for line in spec.loader.get_source(spec.name).split("\n")]
     if not lines:
         linecache.checkcache(code.co_filename)

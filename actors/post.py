@@ -108,7 +108,9 @@ def by_name(command: EncodedCommand, cls: type) -> EncodedCommand:
 def by_id(command: EncodedCommand, ids: Mapping[str, int]) -> EncodedCommand:
     """Undo `by_name`, with the ids of this log. A command with an unknown name is left
     unchanged."""
-    name, _, body = command.body.partition(b"\0") if not command.message_id else (b"", b"", b"")
+    if command.message_id:
+        return command
+    name, _, body = command.body.partition(b"\0")
     id = ids.get(name.decode(errors="replace")) if name else None
     return command if id is None else evolve(command, message_id=id, body=body)
 

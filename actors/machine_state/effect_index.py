@@ -1,11 +1,16 @@
 """Finds the timers of effects, and keeps the keys of the ready effects by receiver.
 
-Each ready effect belongs to a *receiver*, and each receiver to a *group* (effect_groups.py). The
-groups of a class take turns, and so do the receivers of a group. No step takes longer with more
-effects or groups, and unlike dicts, Tables grow without a stall.
+An *effect* is work outside the cluster, such as an HTTP call. It is stored as a timer
+(pending_effects.py), and is *ready* until a worker *leases* it for an attempt.
 
-The index is not state: timers.py keeps it in sync with the timers. A replica that has restored a
-snapshot, or has answered workers, has its receivers in another order, so only queries may depend on them.
+Each ready effect belongs to a *receiver*, such as one URL, and each receiver to a *group*, such as
+that URL's host (effect_groups.py). The groups of a class take turns, and so do the receivers of a
+group. No operation takes longer with more effects or groups. That is why the index uses Tables,
+which grow without the stall of a large dict.
+
+The index is not replicated state: timers.py keeps it in sync with the timers. A replica that has
+restored a snapshot, or has answered workers, has its receivers in another order than its peers. So
+only queries may depend on that order.
 
 The queues have four levels: `ready[message id][group name][receiver name]` is a Table of effect
 keys. The groups of a class, and the receivers of a group, are each a `Turns` (effect_turns.py).
@@ -13,7 +18,9 @@ That has two *lines*: `ahead`, which is served first, and `passed`, for those th
 not take. Its `effects` counts all the keys below it. Empty receivers and groups are removed.
 
 A *pause* limits the attempts of a class, a group or a receiver. While it allows a group or a
-receiver none, that one moves from `ready` to `held`.
+receiver none, that group or receiver moves from `ready` to `held`.
+
+A parameter `id` is the message id of an effect class.
 """
 
 from collections import Counter, defaultdict
@@ -28,7 +35,7 @@ from .effect_turns import Groups, Receiver, Turns
 from .pending_effects import FINISHED, READY, PendingEffect
 
 REGROUPED_MAX = 200
-"""The most effects that one slice moves, which takes a few milliseconds."""
+"""The most effects that one call of `regroup_slice` moves, which takes a few milliseconds."""
 
 
 def _groups_by_class() -> defaultdict[int, Groups]:
@@ -41,14 +48,15 @@ class EffectIndex:
     id."""
 
     by_key: Table[str, int] = Factory(Table[str, int])
-    """The ids of the timers."""
+    """The id of each effect's timer, by the effect's key."""
     ready: defaultdict[int, Groups] = Factory(_groups_by_class)
     """The effects that are waiting for a worker."""
     held: defaultdict[int, Groups] = Factory(_groups_by_class)
     """The effects that would be ready, but for a pause. Here a paused receiver is a group of its
     own."""
     limits: dict[int, Table[str, int]] = Factory(dict[int, Table[str, int]])
-    """How many attempts may start, by the name of a pause (effect_throttles.py). No class is empty."""
+    """How many attempts may start, by the name of the class, group or receiver that is paused
+    (effect_throttles.py). A class without pauses has no table."""
     retried: Table[str, None] = Factory(Table[str, None])
     """The keys of the effects that have had several attempts."""
     by_class: dict[int, Table[str, None]] = Factory(dict[int, Table[str, None]])
@@ -95,17 +103,19 @@ class EffectIndex:
     def timers_holding(self, messages: Iterable[int]) -> list[int]:
         """The ids of the timers that may hold an effect or a result of these classes. Results are not
         indexed by class, so this returns all timers while any effect is finished."""
-        if sum(map(len, self.by_class.values())) < len(self.by_key):
+        unfinished_count = sum(map(len, self.by_class.values()))
+        if unfinished_count < len(self.by_key):
             return list(self.by_key.values())
         return sorted(self.by_key[key] for id in messages for key in self.by_class.get(id, ()))
 
     def _enqueue(self, effect: PendingEffect, name: str) -> None:
         """Append a ready effect to the queue of the receiver with this name."""
-        # This and `remove_ready` run for every effect, so they make no calls in the common case:
-        # the receiver without a name is its own group, and no pause moves it.
+        # This and `remove_ready` run for every effect, so they call `_location_of` only if they
+        # must. Without pauses, a name that lacks RECEIVER_MARK is its own group in `ready`. So is
+        # the empty name, which no pause moves.
         groups, group_name = self.ready[effect.message_id], name
         if name and (self.limits or name.startswith(RECEIVER_MARK)):
-            groups, group_name = self._place_of(effect.message_id, name)
+            groups, group_name = self._location_of(effect.message_id, name)
         group = groups.ahead.get(group_name) or groups.bring_ahead(group_name, Turns)
         receiver = group.ahead.get(name) or group.bring_ahead(name, Table)
         receiver[effect.key] = None
@@ -120,7 +130,7 @@ class EffectIndex:
             return
         groups, group_name = self.ready[effect.message_id], name
         if name and (self.limits or name.startswith(RECEIVER_MARK)):
-            groups, group_name = self._place_of(effect.message_id, name)
+            groups, group_name = self._location_of(effect.message_id, name)
         # Take the group and the receiver out of whichever line they are in. If they have effects
         # left, they rejoin at the end of the first line, which makes them take turns.
         group = groups.ahead.pop(group_name, None) or groups.passed.pop(group_name)
@@ -133,7 +143,7 @@ class EffectIndex:
         if group.effects:
             groups.ahead[group_name] = group
 
-    def _place_of(self, id: int, name: str) -> tuple[Groups, str]:
+    def _location_of(self, id: int, name: str) -> tuple[Groups, str]:
         """Return where a receiver belongs: the ready or the held groups, and the name of its own
         group."""
         group_name = group_in(name)
@@ -164,11 +174,12 @@ class EffectIndex:
         """Record how many attempts a pause allows. None: it has ended.
 
         Queues move only if the limit becomes 0 or stops being 0. A receiver is taken out before the
-        limit changes and put back afterwards, since `_place_of` goes by the limits. A group moves
-        as a whole between `ready` and `held`.
+        limit changes and put back afterwards, since `_location_of` goes by the limits. A group
+        moves as a whole between `ready` and `held`.
         """
         is_held = attempts == 0
-        if is_held == (self.limit_of(id, name) == 0):
+        was_held = self.limit_of(id, name) == 0
+        if is_held == was_held:
             self._keep_limit(id, name, attempts)
         elif scope_of(name) == RECEIVER_SCOPE:
             receiver = self._take_receiver(id, name)
@@ -179,7 +190,8 @@ class EffectIndex:
             self._keep_limit(id, name, attempts)
             source, target = (self.ready, self.held) if is_held else (self.held, self.ready)
             if name in source[id]:
-                group = target[id].ahead[name] = source[id].pop(name)
+                group = source[id].pop(name)
+                target[id].ahead[name] = group
                 source[id].effects -= group.effects
                 target[id].effects += group.effects
 
@@ -197,7 +209,8 @@ class EffectIndex:
             del self.limits[id]
 
     def _take_receiver(self, id: int, name: str) -> Receiver | None:
-        groups, group_name = self._place_of(id, name)
+        """Remove a receiver's queue from its group, and return it. None if it has no effects."""
+        groups, group_name = self._location_of(id, name)
         if group_name not in groups or name not in groups[group_name]:
             return None
         group = groups[group_name]
@@ -209,7 +222,8 @@ class EffectIndex:
         return receiver
 
     def _put_receiver(self, id: int, name: str, receiver: Receiver) -> None:
-        groups, group_name = self._place_of(id, name)
+        """Put a queue from `_take_receiver` where it now belongs."""
+        groups, group_name = self._location_of(id, name)
         group = groups.bring_ahead(group_name, Turns)
         group.ahead[name] = receiver
         group.effects += len(receiver)
@@ -218,7 +232,8 @@ class EffectIndex:
     # Effects that a release has put into other groups
 
     def group_by(self, fields: Mapping[int, str]) -> None:
-        """Use these fields from now on. The effects that are waiting move in slices."""
+        """Group each class's effects by its field in `fields` from now on. The effects that are
+        already waiting stay in their old groups until `regroup_slice` moves them."""
         for id in self.ready.keys() | self.held.keys():
             if fields.get(id) != self._group_fields.get(id):
                 ready, held = self.ready[id], self.held[id]
@@ -226,7 +241,8 @@ class EffectIndex:
         self._group_fields = fields
 
     def regroup_slice(self, effect_with: Callable[[str], PendingEffect]) -> None:
-        """Move some effects to their new groups. `effect_with` takes a key."""
+        """Move some effects to their new groups. `effect_with` returns the effect with a given key.
+        A group counts as done once it is empty, or its first effect belongs in it."""
         for _ in range(REGROUPED_MAX):
             if not self.misfiled:
                 return
@@ -240,14 +256,16 @@ class EffectIndex:
         self, id: int, group_name: str, effect_with: Callable[[str], PendingEffect]
     ) -> bool:
         """Move a group's first effect if it belongs in another group, and return whether it did."""
-        groups, found_name = self._place_of(id, group_name)
+        groups, found_name = self._location_of(id, group_name)
         if found_name not in groups:
             return False
         group = groups[found_name]
-        name = next(iter(group))
-        effect = effect_with(next(iter(group[name])))
-        target = receiver_of(effect, self._group_fields.get(id))
-        if target != name:
-            self.remove_ready(effect)
-            self._enqueue(effect, target)
-        return target != name
+        old_receiver = next(iter(group))
+        first_key = next(iter(group[old_receiver]))
+        effect = effect_with(first_key)
+        new_receiver = receiver_of(effect, self._group_fields.get(id))
+        if new_receiver == old_receiver:
+            return False
+        self.remove_ready(effect)
+        self._enqueue(effect, new_receiver)
+        return True

@@ -1,18 +1,23 @@
 """What keeps an effect that is ready from being leased: the rate of its class, or a pause.
 
-Both are replicated and use log time, so they hold for any number of workers, and through a failover.
+A worker *leases* an effect to make one attempt at it, usually a call to an outside *provider*.
+Rates and pauses are replicated and use log time, so they hold for any number of workers, and
+through a failover. A parameter `id` is the message id of an effect class.
 
-A *rate* is a time before which no attempt of a class may start. Each lease advances it by one interval.
-It may lag behind the present, so that up to BURST_NS of unused time is made up for.
+A *rate* is kept as the time before which no attempt of a class may start. Each lease advances that
+time by one interval. It may lag behind the present, so that up to BURST_NS of unused time is made
+up for.
 
-A *pause* covers a class, a group or a receiver (effect_groups.py). Its first step is the wait that the
-provider has asked for. Each further step lasts a second, and allows a number of attempts. That number
-begins at what the provider has lately accepted, and grows slowly at first and then fast, as in TCP's
-CUBIC. So a provider with a limit refuses few calls, and one without a limit is soon at full speed. A
-pause ends with a step that uses less than half of its attempts.
+A *pause* begins when a provider refuses an attempt, and covers a class, a group or a receiver
+(effect_groups.py). Its first *step* is the wait that the provider has asked for. Each further step
+lasts a second, and allows a number of attempts. That number begins at what the provider has lately
+accepted, and grows slowly at first and then fast, as in TCP's CUBIC. So a provider with a limit
+refuses few calls, and one without a limit is soon at full speed. A pause ends with a step that uses
+less than half of its attempts.
 
-    The first refusal, with nothing counted yet    1, 2, 4, 8, 16, 32
-    2 of those 32 are refused                      30, 30, 31, 33, 37, 45, 64, 128
+    After the wait for                             the steps allow these attempts
+    the first refusal, with nothing counted yet    1, 2, 4, 8, 16, 32
+    the refusal of 2 of those 32                   30, 30, 31, 33, 37, 45, 64, 128
 """
 
 from bisect import bisect_left, insort
@@ -51,8 +56,8 @@ class Ramp:
     """What decides how many attempts a pause's next step allows."""
 
     accepted: int = 0
-    """The attempts of the previous step. During the wait, it counts the attempts before the wait,
-    less one for each refusal."""
+    """How many attempts the previous step has used. During the wait, this is the number with which
+    the pause will resume: the attempts before the wait, less one for each refusal."""
     least: int = 0
     """What this step would allow if nothing had been accepted: 1, 2, 4 and so on."""
 
@@ -63,6 +68,7 @@ class Pause:
 
     message_id: int
     name: str
+    """The name of the class, the group or the receiver that the pause covers."""
     until_ns: int
     allowed: int = 0
     """How many attempts may start in this step. It is 0 only in the first step, the wait."""
@@ -77,8 +83,9 @@ class Pause:
 
     @property
     def is_needed(self) -> bool:
-        """Whether another step follows this one. Busy workers may leave some attempts unused, and
-        still exceed the provider's limit."""
+        """Whether another step follows this one, which it does if at least half of the attempts
+        were used. Busy workers may leave some unused, and still exceed the provider's limit.
+        Without a ramp, under the older rules, all attempts must have been used."""
         if self.ramp is UNSET:
             return not self.left
         return self.used >= self.left
@@ -90,15 +97,17 @@ class Pause:
         # `least` doubles with each step. The step after the wait resumes at what the provider has
         # accepted, and each later step adds a part of `least` to the previous allowance.
         least = max(1, 2 * self.ramp.least)
-        grown = self.allowed + least // GROWTH_DIVISOR if self.allowed else self.ramp.accepted
+        is_wait = self.allowed == 0
+        grown = self.ramp.accepted if is_wait else self.allowed + least // GROWTH_DIVISOR
         ramp = Ramp(self.used, least)
         return Pause(self.message_id, self.name, until_ns, max(least, grown), ramp=ramp)
 
     def ramp_after_refusal(self) -> Ramp:
-        """Return the ramp with which to resume after a refusal. A refusal may come early in a step,
-        when the previous step says more about the limit."""
-        before = 0 if self.ramp is UNSET else self.ramp.accepted
-        return Ramp(accepted=max(0, before - 1, self.used - 1))
+        """Return the ramp with which to resume after a refusal. It takes the attempts of this step
+        or of the previous one, whichever are more, less the refused one. The previous step counts
+        because a refusal may come early in this step, when few attempts have been made."""
+        previous = 0 if self.ramp is UNSET else self.ramp.accepted
+        return Ramp(accepted=max(0, previous - 1, self.used - 1))
 
 
 def scopes_of(effect: PendingEffect, group_field: str | None) -> dict[str, str]:
@@ -127,7 +136,8 @@ class Throttles:
         return self.not_before_ns.get(id, 0) > now_ns or self._index.limit_of(id, WHOLE_CLASS) == 0
 
     def allowance(self, id: int, interval_ns: int, now_ns: int) -> int:
-        """How many attempts of this class may start now. An interval of 0 is no rate."""
+        """Return how many attempts of this class may start now. An interval of 0 means that the
+        class has no rate. NEVER_NS serves here only as a huge number, for no limit."""
         limit = self._index.limit_of(id, WHOLE_CLASS)
         allowance = NEVER_NS if limit is None else limit
         if interval_ns:
@@ -173,13 +183,14 @@ class Throttles:
                 return
             current = Pause(id, name, now_ns)
         until_ns = now_ns + min(span_ns, PAUSE_MAX_NS)
-        if not current.allowed:
+        if not current.allowed:  # It is waiting already, and that wait must not get shorter.
             until_ns = max(until_ns, current.until_ns)
         ramp = current.ramp_after_refusal() if rules.pauses_resume_near_limit else UNSET
         self.begin_step(Pause(id, name, until_ns, ramp=ramp))
 
     def begin_step(self, pause: Pause) -> None:
-        """Keep a step until its end. A snapshot's steps must be added in the snapshot's order."""
+        """Make this the current step of its pause. A snapshot's steps must be added in the
+        snapshot's order."""
         if former := self._find(pause.message_id, pause.name):
             self._forget_step(former)
         self._keep(pause)
@@ -206,7 +217,8 @@ class Throttles:
                 self.end([pause])
 
     def next_deadline_ns(self, now_ns: int) -> int | None:
-        """When a TIME entry would allow further attempts. Queries see no other clock."""
+        """Return when a rate or a pause may next allow further attempts. The leader must then write
+        a TIME entry, since workers ask with queries, and a query sees only log time."""
         times_ns = [at_ns for at_ns in self.not_before_ns.values() if at_ns > now_ns]
         if pause := self._first_to_end():
             times_ns.append(pause.until_ns)
@@ -241,6 +253,7 @@ class Throttles:
         return None if pauses is None else pauses.get(name)
 
     def _keep(self, pause: Pause) -> None:
+        """Store a pause, and tell the index how many attempts it has left."""
         self.pauses.setdefault(pause.message_id, Table())[pause.name] = pause
         self._index.set_limit(pause.message_id, pause.name, pause.left)
 

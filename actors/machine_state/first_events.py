@@ -1,7 +1,11 @@
 """The position of each actor's first event that stores no callers (access/private_events.py).
 
-An event without stored callers goes to the current audience of the actor that emitted it. An
-earlier one with the same key belongs to a deleted actor, and goes to nobody.
+A private event usually stores the callers who may receive it. An event that stores none goes to
+whoever is in its actor's audience when it is read. But a key can be deleted and used again, and the
+new actor's audience must not get the old actor's events. So an event from before the position that
+is recorded here belongs to a deleted actor, and goes to nobody.
+
+An actor's `Name` is its type and its key.
 
 Only actors that exist and have emitted such an event are recorded. The record starts with the event
 rather than the actor, so it does not matter which build has created or deleted the actor.

@@ -20,8 +20,12 @@ an operator completes or discards it. Other ended jobs expire.
 The running jobs that one schedule has started form a *queue*, in the order of its runs. Only the
 jobs of the earliest run may take steps.
 
-So "run" has two meanings here: one firing of a schedule (`run_ns`), and a chunk of encoded keys
+"Run" has two meanings here: one firing of a schedule (`run_ns`), and a chunk of encoded keys
 (RUN_KEYS, `read_run`).
+
+`Job` is what an app sees of a job, `StoredJob` is its replicated record, and `Jobs` holds all the
+records of a machine. The rule `jobs_accounted` holds from cluster version 9 on. Without it, a
+cancellation forgets the unvisited keys, and debts can be pushed out by newer jobs.
 """
 
 from bisect import bisect_left, insort
@@ -44,7 +48,8 @@ from .creations import Name, pack_name, unpack_name
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
 MARK_BYTES = 2
-"""The size of the mark that selects a key's command. A job has at most one command for each actor
+"""The size of a run's *mark*. In a job with several commands, each run of keys begins with a mark,
+which is the number of the command for those keys. A job has at most one command for each actor
 type, and actor types have ids of 16 bits."""
 MISSES_SHOWN = 5
 """A job keeps the reasons for this many misses, so that a page of jobs fits into a reply."""
@@ -64,7 +69,7 @@ decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 def runs_of(actors: Table[bytes, Any]) -> list[bytes]:
-    """The keys of a table, as they are stored."""
+    """Return the keys of a table of actors as encoded runs, without marks."""
     return actors._key_runs(RUN_KEYS)  # pyright: ignore[reportPrivateUsage]
 
 
@@ -183,8 +188,8 @@ class StoredJob:
     """Why the final method was rolled back, if it was."""
     ended_ns: int = 0
     unexamined: int = 0
-    """How many of the `failed` were quarantined when the filters were applied. They may not match,
-    so no retry visits them."""
+    """How many of the `failed` were never visited, because they were quarantined when the job's
+    filters chose the actors. They might not match the filters, so no retry visits them."""
     others: list[StoredCall] = Factory(list[StoredCall])
     """The commands for further classes, if the job is for all subclasses of a base. Each run then
     begins with the number of its command."""
@@ -193,18 +198,21 @@ class StoredJob:
     unexamined_keys: list[bytes] = field(factory=list[bytes], metadata=SINCE_9)
     """The runs of keys of the `unexamined`, for an operator to read."""
     owes_unvisited: bool = field(default=False, metadata=SINCE_9)
-    """Whether unvisited actors make the job a debt: an operator has cancelled it, or it was a debt."""
+    """Whether unvisited actors make the job a debt. They do if an operator has cancelled the job,
+    or has restarted it while it was a debt."""
     migration_id: int = field(default=0, metadata=SINCE_9)
     """The message id of the migration that has started the job, directly or through other jobs. That
     makes it a *backfill*. For other jobs it is 0."""
     ancestor_id: int = field(default=0, metadata=SINCE_9)
     """If another backfill has started this one, the id of the job that the migration itself started."""
     cause: bytes = field(default=b"", metadata=SINCE_9)
-    """A hash of what has started the job, from which the keys of its effects follow. Unlike the id, it
-    is the same when a restored cluster starts the job again."""
+    """A hash of what has started the job, from which the idempotency keys of its effects follow.
+    Unlike the id, it is the same when a cluster that was restored from a backup starts the job
+    again."""
     final_starts: dict[Origin, int] = field(factory=dict[Origin, int], metadata=SINCE_9)
-    """How many effects and jobs the final method has started, in all of its runs together. So the
-    first payment has the same key in whichever run it is made, and a second one has another."""
+    """How many effects and jobs the final method has started, over all of its calls: a retry or a
+    resumption calls it again. An effect's key depends on this count. So the first effect of an
+    `Origin` has the same key in whichever call it is started, and a second effect has another."""
     needs_timers: bool = field(default=False, metadata=SINCE_9)
     """Whether the job's last turn was cut short because it filled its share of the table of timers."""
     starts_jobs: bool = field(default=False, metadata=SINCE_9)
@@ -280,7 +288,8 @@ class StoredJob:
         return self.rejected
 
     def pass_keys(self, count: int, run_keys: int) -> None:
-        """Note that this many more keys of the first run, which has `run_keys`, have been visited."""
+        """Note that `count` more keys of the first run have been visited. `run_keys` is the number
+        of keys in that whole run."""
         if self.waiting:
             self.taken += count
             if self.taken == run_keys:
@@ -290,7 +299,7 @@ class StoredJob:
             self.unvisited = self.without_first(count, self.unvisited)
 
     def without_first(self, count: int, runs: list[bytes]) -> list[bytes]:
-        """Return the runs without the first keys of the first run."""
+        """Return the runs without the first `count` keys of the first run."""
         number, keys = self.read_run(runs[0])
         if count == len(keys):
             return runs[1:]
@@ -337,7 +346,7 @@ class StoredJob:
 FIELDS_SINCE_9 = [each.name for each in fields(StoredJob) if "since" in each.metadata]
 """The fields of a job that cluster version 8 lacks, including those of later versions."""
 
-_place_in_queue = attrgetter("run_ns", "id")
+_queue_order = attrgetter("run_ns", "id")
 
 
 @define
@@ -359,13 +368,15 @@ class Jobs:
     queued_keys: int = 0
     """The sum of the totals of the jobs in the schedules' queues."""
     deleted: Table[bytes, int] = field(factory=Table[bytes, int], eq=False)
-    """The packed names of the actors that were deleted while jobs ran for their type, or while an ended
-    job had missed them, oldest first. Each has the id of the newest such job."""
+    """The deletions that a job must know of, so that it does not visit a new actor with the same
+    key. They are by the actor's packed name (its type and key), oldest first. A deletion is
+    recorded if a job is running for the actor's type, or if an ended job could still visit the
+    actor. The value is the id of the newest such job."""
     _missed: dict[int, Table[bytes, bool] | None] = field(
         factory=dict[int, Table[bytes, bool] | None], eq=False
     )
     """The packed names that each ended job would visit if it were retried or resumed, by the job's
-    id. They are computed once a deletion needs them."""
+    id. The value is None until a deletion needs the names."""
     _running_by_type: dict[int, set[int]] = field(factory=dict[int, set[int]], eq=False)
     """The ids of the running jobs, by the actor types that they visit."""
 
@@ -408,20 +419,21 @@ class Jobs:
     def note_deletion(self, name: Name) -> None:
         """Keep the jobs from visiting the next actor with this key, also if they are retried."""
         actor_type, _ = name
-        if ids := [*self._running_by_type.get(actor_type, ()), *self._jobs_that_missed(name)]:
-            self.deleted.pop(pack_name(name), None)
+        ids = [*self._running_by_type.get(actor_type, ()), *self._jobs_that_missed(name)]
+        if ids:
+            self.deleted.pop(pack_name(name), None)  # The new record belongs at the end.
             self.deleted[pack_name(name)] = max(ids)
 
     def _jobs_that_missed(self, name: Name) -> Iterator[int]:
         """Yield the ids of the ended jobs that a retry or a resumption would take to this actor."""
+        actor_type, _ = name
         for id, names in self._missed.items():
             job = self.ended[id]
-            if all(call.actor_type != name[0] for call in job.commands):
+            if all(call.actor_type != actor_type for call in job.commands):
                 continue
             if names is None:
-                names = self._missed[id] = Table(
-                    (pack_name(each), True) for each in job.actors_in(job.missed + job.unvisited)
-                )
+                actors = job.actors_in(job.missed + job.unvisited)
+                names = self._missed[id] = Table((pack_name(actor), True) for actor in actors)
             if pack_name(name) in names:
                 yield id
 
@@ -436,11 +448,14 @@ class Jobs:
         if not self.running and not self._missed:
             self.deleted.clear()
             return
-        oldest_id = min(self.running, default=inf)
-        for name in [*takewhile(lambda name: self.deleted[name] < oldest_id, self.deleted)]:
-            if not any(
-                id <= self.deleted[name] for id in self._jobs_that_missed(unpack_name(name))
-            ):
+        # A record concerns the jobs up to the id that it holds. Take the oldest records, up to the
+        # first that concerns a running job, and remove those that concern no ended job either.
+        oldest_running_id = min(self.running, default=inf)
+        old_names = [*takewhile(lambda name: self.deleted[name] < oldest_running_id, self.deleted)]
+        for name in old_names:
+            newest_id = self.deleted[name]
+            is_needed = any(id <= newest_id for id in self._jobs_that_missed(unpack_name(name)))
+            if not is_needed:
                 del self.deleted[name]
 
     def cancel(self, id: int, rules: Rules, *, by_operator: bool = False) -> bool:
@@ -479,13 +494,15 @@ class Jobs:
         job.failed = job.unexamined
         job.retries += 1
         job.then_ran_early = False
-        # For a job with a cause, the keys of its effects count its retries instead.
+        # A job without a cause has `retries` in the keys of its effects, so its counts start again.
         if not job.cause:
             job.final_starts.clear()
 
     def _restart(self, job: StoredJob, rules: Rules) -> None:
-        # The app must not be able to end a debt by cancelling the operator's attempt to pay it. But
-        # what the app has cancelled already does not become owed.
+        """Make an ended job a running one again, for a retry or a resumption."""
+        # If the app cancels a debt that an operator has restarted, the actors that are left must
+        # remain a debt. But actors that an earlier cancellation by the app has left in `unvisited`
+        # were never owed, and must not become so.
         if rules.jobs_accounted and job.is_debt and not job.unvisited:
             job.owes_unvisited = True
         self._remove_ended(job)
@@ -544,7 +561,7 @@ class Jobs:
         for call in job.commands:
             self._running_by_type.setdefault(call.actor_type, set()).add(job.id)
         if job.schedule:
-            insort(self.queues.setdefault(job.schedule, []), job, key=_place_in_queue)
+            insort(self.queues.setdefault(job.schedule, []), job, key=_queue_order)
             self.queued_keys += job.total
 
     def _remove_running(self, job: StoredJob) -> None:
@@ -555,7 +572,7 @@ class Jobs:
             return
         self.queued_keys -= job.total
         queue = self.queues[job.schedule]
-        del queue[bisect_left(queue, _place_in_queue(job), key=_place_in_queue)]
+        del queue[bisect_left(queue, _queue_order(job), key=_queue_order)]
         if queue:
             self.end_turn(queue[0])  # The whole queue has one turn, however long it is.
         else:

@@ -29,9 +29,8 @@ GUEST = "\0guest "
 """How the name of a guest begins."""
 
 
-@define(
-    unsafe_hash=True, on_setattr=setters.NO_OP
-)  # A frozen one takes three times as long to make.
+# It is not frozen, since a frozen class takes three times as long to construct.
+@define(unsafe_hash=True, on_setattr=setters.NO_OP)
 class Receipt:
     """The reply to a command."""
 
@@ -63,7 +62,10 @@ class Receipts:
 
     def has_room(self, caller: str, quota: int) -> bool:
         """Whether the caller may use another key."""
-        used = max(self._total, 2 * self._guests_total) if caller.startswith(GUEST) else self._total
+        used = self._total
+        if caller.startswith(GUEST):
+            # Guests share half of the units, so theirs count twice against the limits.
+            used = max(used, 2 * self._guests_total)
         if used >= UNITS_LOW:
             quota = min(quota, QUOTA_WHEN_LOW)
         return used < UNITS_MAX and self._units.get(caller, 0) < quota
@@ -89,14 +91,17 @@ class Receipts:
 
     def erase_replies(self, clock_ns: int, text: bytes) -> None:
         """Erase the caller and the reply of the receipts made up to this time, as
-        `Sessions.erase_replies` does. The digests stay, so that a retry does not run again."""
-        last_ns, receipts = clock_ns + RETENTION_NS, self.by_key.values()
+        `Sessions.erase_replies` does. The keys and the fingerprints stay, so that a retry does not
+        run again."""
+        last_ns = clock_ns + RETENTION_NS  # When a receipt from `clock_ns` expires.
+        receipts = self.by_key.values()
         for receipt in [*takewhile(lambda receipt: receipt.expires_ns <= last_ns, receipts)]:
             if receipt.caller != NOBODY:
                 self.erase_reply(receipt, text)
 
     def erase_reply(self, receipt: Receipt, text: bytes) -> None:
-        """Replace the reply of one receipt with this explanation."""
+        """Replace the reply of one receipt with this explanation. The status OK, which is 0,
+        becomes ANSWER_FORGOTTEN. A FAILED reply holds no data, and keeps its body."""
         self._charge(receipt.caller, -receipt.units)
         status = int(receipt.status or Status.ANSWER_FORGOTTEN)
         body = receipt.body if status == Status.FAILED else text

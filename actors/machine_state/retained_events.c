@@ -1,6 +1,9 @@
 /* Keeps the most recent events, so that a subscriber that reconnects can get those it has missed. retained_events.py
  * has the rules.
  *
+ * A *slot* is one encoded message, padded to 8 bytes. An EVENT slot holds a `struct event`, whose `tag` is the message
+ * id, and then the actor's key, the body, and for a private event the *audience*: the callers who may see it.
+ *
  * The events are EVENT slots in the order of their *positions*, which are (entry index, ordinal, number). Their
  * count and their bytes are limited. When the oldest is dropped, its position becomes the *floor*: a subscriber from
  * before that has lost events. A *hold* keeps the events after some position beyond the limits, as for an exporter
@@ -12,7 +15,8 @@
  * The first search for a key gives each full block a Bloom filter of its keys, so later searches skip most blocks.
  * Keeping an event costs nothing more for that.
  *
- * `put_event` writes an event to the entry's outputs and keeps it here, in one step.
+ * The file has three parts: storing events (`keep`, and `put_event`, which also writes the event to the entry's
+ * outputs), finding those that a subscriber wants (`events_after`), and the smaller methods of the Python class.
  */
 #include "objects.h"
 #include "operating_system.h"
@@ -30,8 +34,8 @@ struct block {
     uint8_t *key_filter; /* NULL until it is needed */
 };
 
-/* Points to an event, or to the end: the number of its block, and its offset among the bytes of all events ever
- * kept. */
+/* Points to an event, or to the end. `block` counts from the oldest block that is still kept. `offset`, like all
+ * offsets here, counts the bytes of all events that were ever kept, so dropping events does not change it. */
 struct cursor {
     size_t block;
     uint64_t offset;
@@ -102,7 +106,7 @@ static inline void drop_first(struct retained_events *events)
     events->floor_number = oldest.number;
     events->first_offset = cursor.offset;
     events->count--;
-    if (cursor.block) {
+    if (cursor.block) { /* that was the last event of its block */
         free_block(block_at(events, 0));
         fifo_drop_first(&events->blocks);
         fifo_trim(&events->blocks);
@@ -122,14 +126,17 @@ static void drop_oldest(struct retained_events *events)
 static struct block *add_block(struct retained_events *events, size_t size)
 {
     struct block *last = events->blocks.count ? block_at(events, events->blocks.count - 1) : NULL;
-    uint8_t *shrunk = last && last->capacity - last->used > BLOCK_BYTES / 8 ? realloc(last->bytes, last->used) : NULL;
-    if (shrunk) {
-        last->bytes = shrunk;
-        last->capacity = last->used;
+    if (last && last->capacity - last->used > BLOCK_BYTES / 8) {
+        uint8_t *shrunk = realloc(last->bytes, last->used);
+        if (shrunk) {
+            last->bytes = shrunk;
+            last->capacity = last->used;
+        }
     }
     struct block block = {.length = sizeof block, .offset = events->end_offset};
     block.capacity = size > BLOCK_BYTES ? size : BLOCK_BYTES;
-    if (!(block.bytes = malloc(block.capacity))) {
+    block.bytes = malloc(block.capacity);
+    if (!block.bytes) {
         PyErr_NoMemory();
         return NULL;
     }
@@ -144,8 +151,11 @@ static struct block *add_block(struct retained_events *events, size_t size)
 static int keep(struct retained_events *events, const uint8_t *slot, size_t length)
 {
     struct block *last = events->blocks.count ? block_at(events, events->blocks.count - 1) : NULL;
-    if ((!last || last->capacity - last->used < length) && !(last = add_block(events, length)))
-        return 0;
+    if (!last || last->capacity - last->used < length) {
+        last = add_block(events, length);
+        if (!last)
+            return 0;
+    }
     memcpy(last->bytes + last->used, slot, length);
     last->used += length;
     events->end_offset += length;
@@ -169,7 +179,7 @@ int put_event(struct slots *slots, struct retained_events *events, struct event 
     }
     event->length = (uint32_t)length;
     event->type = TYPE_EVENT;
-    memset(room + padded - 8, 0, 8);
+    memset(room + padded - 8, 0, 8); /* the padding lies within the last 8 bytes */
     memcpy(room, event, sizeof *event);
     memcpy(room + EVENT_BYTES, key, event->key_length);
     memcpy(room + EVENT_BYTES + event->key_length, body, body_length);
@@ -275,14 +285,15 @@ static int is_withheld(PyObject *owned_keys, const struct event *event, const ui
     if (event->audience_length || !PyDict_Check(owned_keys))
         return 0;
     PyObject *of_class = owned_key(owned_keys, event->actor_type, 0);
-    PyObject *own = of_class ? owned_key(owned_keys, event->actor_type, event->tag) : NULL;
+    PyObject *of_event = of_class ? owned_key(owned_keys, event->actor_type, event->tag) : NULL;
     if (PyErr_Occurred())
         return -1;
-    PyObject *owned = own ? own : of_class;
-    if (!owned || owned == Py_True)
+    PyObject *allowed = of_event ? of_event : of_class;
+    if (!allowed || allowed == Py_True)
         return 0;
-    return !PyBytes_Check(owned) || PyBytes_Size(owned) != event->key_length ||
-           memcmp(PyBytes_AsString(owned), key, event->key_length) != 0;
+    int is_owned_actor = PyBytes_Check(allowed) && PyBytes_Size(allowed) == event->key_length &&
+                         memcmp(PyBytes_AsString(allowed), key, event->key_length) == 0;
+    return !is_owned_actor;
 }
 
 /* Return whether an event passes the filter, apart from `owned_keys`. `key` points into the event's slot. A private
@@ -325,10 +336,13 @@ static struct cursor cursor_after(const struct retained_events *events, const st
             low = middle + 1;
         }
     }
-    const uint8_t *slot;
-    for (struct cursor next = cursor; (slot = next_event(events, &next)) && !is_after(slot, position);)
+    for (;;) {
+        struct cursor next = cursor;
+        const uint8_t *slot = next_event(events, &next);
+        if (!slot || is_after(slot, position))
+            return cursor;
         cursor = next;
-    return cursor;
+    }
 }
 
 /* The bit of a key in a block's filter, by the hash FNV-1a. Keys that collide only make a search
@@ -380,10 +394,10 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
                           &wanted.owned_keys))
         return NULL;
     struct fifo run = {0};
-    int partial = 0;
+    int has_more = 0;
     uint32_t key_bit = filter_bit((const uint8_t *)wanted.key, (size_t)wanted.key_length);
     struct cursor cursor = cursor_after(events, &after);
-    while (!partial) {
+    for (;;) {
         if (wanted.key_length)
             skip_blocks_without(events, &cursor, key_bit);
         const uint8_t *slot = next_event(events, &cursor);
@@ -395,14 +409,20 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
         if (!is_wanted(&wanted, &event, slot + EVENT_BYTES))
             continue;
         int withheld = is_withheld(wanted.owned_keys, &event, slot + EVENT_BYTES);
-        partial = !withheld && run.count && fifo_bytes(&run) + length > bytes_max;
-        if (withheld < 0 || (!withheld && !partial && !fifo_append(&run, slot, length))) {
+        if (withheld > 0)
+            continue;
+        /* The first event is taken whatever its size, so that the subscriber always advances. */
+        if (!withheld && run.count && fifo_bytes(&run) + length > bytes_max) {
+            has_more = 1;
+            break;
+        }
+        if (withheld < 0 || !fifo_append(&run, slot, length)) {
             fifo_free(&run);
             return NULL;
         }
     }
     PyObject *result = Py_BuildValue("y#nO", run.count ? (const char *)fifo_first(&run) : "",
-                                    (Py_ssize_t)fifo_bytes(&run), (Py_ssize_t)run.count, partial ? Py_True : Py_False);
+                                    (Py_ssize_t)fifo_bytes(&run), (Py_ssize_t)run.count, has_more ? Py_True : Py_False);
     fifo_free(&run);
     return result;
 }
@@ -420,6 +440,7 @@ static int add_position(PyObject *positions, const uint8_t *slot)
     return done;
 }
 
+/* Return a dict with the position of the last public event of each message id, among this actor type's events. */
 static PyObject *events_last_public(PyObject *self, PyObject *value)
 {
     const struct retained_events *events = as_events(self);

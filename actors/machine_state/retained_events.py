@@ -43,8 +43,14 @@ from .unguarded_events import ActorTypes, UnguardedEvents
 
 Position = tuple[int, int, int]
 MayRead = Callable[[str, int, bytes, int, str | None], bool | None]
-"""Whether a caller is now in the audience of the actor with this type and key; None if unknown. Then
-come the id of an event with its own guard, or else 0, and the sender if the event stores one."""
+"""A function that returns whether a caller is now in an actor's audience, or None if the guard gave
+no verdict. Its arguments are:
+
+- the caller
+- the actor's type and key
+- the event's message id if the event has a guard of its own, or else 0
+- the sender of the command that emitted the event, if the event stores one
+"""
 Verdicts = dict[tuple[int, bytes, int, str | None], bool | None]
 """The results of `MayRead` for one caller, by its other arguments."""
 Part = tuple[bytes, int, bool]
@@ -69,7 +75,8 @@ def _slots_of(run: bytes) -> Iterator[bytes]:
     """Split a run into its padded slots."""
     at = 0
     while at < len(run):
-        end = at + ((EVENT.unpack_from(run, at)[0] + 7) & ~7)  # The length, padded to 8 bytes.
+        length = EVENT.unpack_from(run, at)[0]
+        end = at + ((length + 7) & ~7)  # Round up to a multiple of 8 bytes.
         yield run[at:end]
         at = end
 
@@ -114,11 +121,14 @@ class ReaderCheck:
     def _filter(
         self, run: bytes, caller: str, actors: ActorTypes, verdicts: Verdicts
     ) -> tuple[list[bytes], bool]:
-        """The readable slots at the start of a run, and whether all of it has been checked."""
+        """Return the slots of a run that the caller may read, and whether the whole run was
+        checked. The check ends early if the step is late, or if a guard gives no verdict."""
         readable: list[bytes] = []
         for slot in _slots_of(run):
             event = parse_event(slot)
             verdict = True
+            # Callers that `to=` has named keep their access. Those that a guard has named must
+            # still pass that guard.
             if is_from_class(event.audience):
                 actor = actors.get(event.actor_type)
                 has_own_guard = actor is not None and event.message_id in actor.event_audiences
@@ -130,7 +140,8 @@ class ReaderCheck:
                     verdicts[audience] = self.may_read(caller, *audience)
                 verdict = verdicts[audience]
             if verdict is None:
-                # If the gap came after some events, an older client would read on past it.
+                # Report the loss only in an answer without events, since an older client would
+                # read on past a loss that follows events. Otherwise the next answer reports it.
                 if not readable:
                     self.undecided = position_of(slot)
                 return readable, False
@@ -181,8 +192,9 @@ class RetainedEvents:
         self.kept.expire(time_ns)
 
     def replace(self, slots: Mapping[bytes, bytes]) -> None:
-        """Replace some of the retained slots with others. This holds all events, so that none is
-        evicted meanwhile: call `Streams.protect` afterward."""
+        """Replace each retained slot that is a key of `slots` with its value, by dropping all
+        events and keeping them again. This sets a hold on all events, so that none is evicted
+        meanwhile. Call `Streams.protect` afterward, to return to the exporters' holds."""
         kept, floor = self.all(), self.floor
         self.kept.hold(None)
         self.kept.expire(END_OF_TIME_NS)
@@ -202,7 +214,10 @@ class RetainedEvents:
 
     def read(self, after: Position, bytes_max: int, *, private: bool = True) -> bytes:
         """The next events after a position: as many as fit, but at least one if there are any."""
-        return self.kept.after(*after, 0, b"", bytes_max, None if private else SEPARATOR * 2)[0]
+        # No audience contains an empty name, so asking for one selects the public events.
+        wanted = None if private else SEPARATOR * 2
+        run, _, _ = self.kept.after(*after, 0, b"", bytes_max, wanted)
+        return run
 
     def answer(
         self,
@@ -211,9 +226,12 @@ class RetainedEvents:
         actors: ActorTypes | None = None,
         check: ReaderCheck | None = None,
     ) -> bytes:
-        """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events.
-        The guards of `actors` also cover public events, and `check` narrows stored audiences.
-        The run is empty if that check needs another step."""
+        """Return the run that answers a SUBSCRIBE slot: EVENTS_LOST if some events are gone, then
+        SUBSCRIBED, then the events. The module's docstring describes the phases.
+
+        With `actors`, the active build's guards also apply to events that were stored as public.
+        `check` runs the guards of private events again. The run is empty if it needs another step.
+        """
         length, _, _, session, request, after_index, ordinal, number, actor, key_length, flags = (
             SUBSCRIBE.unpack_from(slot)
         )
@@ -227,8 +245,8 @@ class RetainedEvents:
         # Three kinds of event are reported as lost: those up to `floor` are no longer retained,
         # those up to `last_withheld` were public before their class had a guard
         # (unguarded_events.py), and the one at `undecided` has a guard that gave no verdict.
-        floor, last_withheld, owned = self.floor, self.floor, None
-        undecided = floor
+        floor = last_withheld = undecided = self.floor
+        owned = None
         if not from_now:
             if actors is not None and wanted is not None:
                 if self._unguarded is None or self._unguarded.actors is not actors:
@@ -252,7 +270,8 @@ class RetainedEvents:
             # An undecided event before the withheld ones has to be reported first.
             has_earlier_gap = floor < undecided < last_withheld
             if max(after, floor) < last_withheld and not has_earlier_gap:
-                # The subscriber will resume after that event, so it first gets the others.
+                # A subscriber resumes after a reported loss. So it must first get any readable
+                # events from before `last_withheld`, and hears of the loss in a later answer.
                 if earlier := _slots_before(run, last_withheld):
                     run, count, has_more = b"".join(earlier), len(earlier), True
                 else:
@@ -260,7 +279,7 @@ class RetainedEvents:
         head = SUBSCRIBED.pack(
             SUBSCRIBED.size, SUBSCRIBED_TYPE, has_more, session, request, index, len(run), count
         )
-        # If this came before SUBSCRIBED, a new subscriber would take the position for its start.
+        # This loss goes last. Before SUBSCRIBED, a new subscriber would take it for its start.
         if undecided > floor:
             run += EVENTS_LOST.pack(
                 EVENTS_LOST.size, EVENTS_LOST_TYPE, False, session, request, *undecided

@@ -6,8 +6,10 @@ post's *stamp* is the log time and the position at which it was sent.
 A restored receiver imports posts again, and may return one a second time. It may also return a post
 that it had accepted before, so a high-water mark would not do: the sender keeps each post's stamp.
 
-A restored sender gets returns for posts that it has forgotten. Its log went on with a new term, later
-than all that was lost. So a post is not from this log if it is older than the term at its index.
+A sender that was restored from a backup gets returns for posts that its log no longer has. The
+restored log went on with a new Raft term, whose first entry has a later log time than all lost
+entries. So if a post's time is before the start of the term that now covers the post's index, the
+post was sent by a lost entry.
 
 Both memories are bounded. machine/requests/imports.py decides what happens to a return.
 """

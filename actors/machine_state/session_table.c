@@ -75,8 +75,9 @@ static int append_erased(struct fifo *replies, const uint8_t *slot, const char *
     return 1;
 }
 
-/* Replace a session's replies with `erased`, which is left empty. Most sessions keep their buffer,
- * which saves most of a sweep's time. */
+/* Replace a session's replies with `erased`, which is left empty. If the session's buffer has the minimum size and the
+ * new replies fit, they are copied into it. That is so for most sessions, and saves an allocation for each. The buffer
+ * is zeroed first, so that nothing of the old replies stays in it. */
 static void replace_replies(struct fifo *replies, struct fifo *erased)
 {
     if (erased->end > replies->capacity || replies->capacity > FIFO_BYTES_MIN) {
@@ -92,29 +93,30 @@ static void replace_replies(struct fifo *replies, struct fifo *erased)
     fifo_truncate(erased, 0, 0);
 }
 
-/* Erase, in all sessions, the replies that `is_erasable` selects. Returns 0 with an exception. */
+/* Erase, in all sessions, the replies that `is_erasable` selects. An erased reply has another length, so each session's
+ * replies are rewritten into a scratch queue, which then replaces them. Returns 0 with an exception. */
 static int erase_replies(struct sessions *table, uint64_t index, size_t longer_than, const char *text, size_t text_bytes)
 {
     struct fifo erased = {0};
-    int done = 1;
-    for (struct session *each = table->first; done && each; each = each->after) {
-        struct fifo *replies = &each->replies;
+    int is_ok = 1;
+    for (struct session *session = table->first; is_ok && session; session = session->after) {
+        struct fifo *replies = &session->replies;
         if (fifo_bytes(replies) <= longer_than)
             continue;
-        for (size_t at = replies->start; done && at < replies->end;) {
+        for (size_t at = replies->start; is_ok && at < replies->end;) {
             const uint8_t *slot = replies->bytes + at;
             size_t length = slot_padded(slot_length(slot));
-            done = is_erasable(slot, index, longer_than) ? append_erased(&erased, slot, text, text_bytes)
-                                                         : fifo_append(&erased, slot, length);
+            is_ok = is_erasable(slot, index, longer_than) ? append_erased(&erased, slot, text, text_bytes)
+                                                          : fifo_append(&erased, slot, length);
             at += length;
         }
-        if (done && erased.count)
+        if (is_ok && erased.count)
             replace_replies(replies, &erased);
     }
     fifo_free(&erased);
-    if (!done)
+    if (!is_ok)
         PyErr_NoMemory();
-    return done;
+    return is_ok;
 }
 
 static PyObject *sessions_erase_replies(PyObject *self, PyObject *arguments)
@@ -154,8 +156,9 @@ static struct large_replies find_large_replies(const struct sessions *table)
 
 /* Count a large reply of this length, and erase the oldest large replies while all together exceed `bytes_max`.
  *
- * `large_replies_bytes` is only an upper bound, and differs between replicas. So it only decides when to count
- * exactly. What is erased follows from that count, and so from the state alone. */
+ * `large_replies_bytes` is only an upper bound, since it does not fall when a reply is dropped, and it differs between
+ * replicas. So it only decides when to count exactly. What is erased follows from that exact count, and so is the same
+ * on every replica. */
 int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t bytes_max)
 {
     static const char text[] = "the command was applied, but its large reply has made way for newer ones";
@@ -165,7 +168,8 @@ int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t 
         sessions->large_replies_bytes = found.bytes;
         if (found.bytes <= bytes_max)
             break;
-        /* Erasing the first quarter of their span leaves room for many replies before the next count. */
+        /* Erase the large replies from the first quarter of the entries that have any. That usually leaves room for
+         * many replies before the next count. */
         uint64_t index = found.first_index + (found.last_index - found.first_index) / 4;
         if (!erase_replies(&sessions->table, index, SMALL_SLOT_BYTES_MAX, text, sizeof text - 1))
             return 0;
@@ -174,7 +178,7 @@ int count_large_reply(struct sessions_object *sessions, size_t length, uint64_t 
 }
 
 /* Open a session, or resume one. Returns the number of its last request, -1 if another caller has opened it, or None
- * if the table is full. */
+ * if the table is full. `reserve` is the number of sessions by which the table may exceed `sessions_max` for this one. */
 static PyObject *sessions_open(PyObject *self, PyObject *arguments)
 {
     struct sessions_object *sessions = as_sessions(self);
@@ -216,11 +220,13 @@ static PyObject *sessions_close(PyObject *self, PyObject *id_object)
     Py_RETURN_NONE;
 }
 
-static PyObject *sessions_mark(PyObject *self, PyObject *arguments)
+static PyObject *sessions_mark_evictable(PyObject *self, PyObject *arguments)
 {
     PyObject *id_object;
     unsigned long long opened_index;
-    const uint8_t *id = PyArg_ParseTuple(arguments, "OK", &id_object, &opened_index) ? id_of(id_object) : NULL;
+    if (!PyArg_ParseTuple(arguments, "OK", &id_object, &opened_index))
+        return NULL;
+    const uint8_t *id = id_of(id_object);
     if (!id)
         return NULL;
     struct session *session = sessions_find(&as_sessions(self)->table, id);
@@ -310,6 +316,7 @@ static int restore_replies(struct session *session, PyObject *replies)
     return 1;
 }
 
+/* Add a session from a snapshot. It has one reply for each request above `floor`, up to `last`. */
 static PyObject *sessions_restore(PyObject *self, PyObject *arguments)
 {
     struct sessions *table = &as_sessions(self)->table;
@@ -382,7 +389,7 @@ static PyMethodDef methods[] = {
     {"open", sessions_open, METH_VARARGS, "(id, clock_ns, caller, reserve): the last request applied; None if there are too many, -1 if it is another's."},
     {"close", sessions_close, METH_O, "Forget a session; closing twice is harmless."},
     {"expire", sessions_expire_all, METH_O, "Forget every session that was silent for the timeout."},
-    {"set_evictable", sessions_mark, METH_VARARGS, "(id, opened_index): see sessions.h; ValueError."},
+    {"set_evictable", sessions_mark_evictable, METH_VARARGS, "(id, opened_index): see sessions.h; ValueError."},
     {"make_room", sessions_make_room, METH_NOARGS, "Evict a session if the table is full. Returns its opened_index, or 0."},
     {"evictable", sessions_evictable, METH_NOARGS, "(id, opened_index) of each evictable session, the longest idle first."},
     {"erase_replies", sessions_erase_replies, METH_VARARGS, "(index, text): see sessions.py."},

@@ -20,8 +20,9 @@
  */
 #include "sessions.h"
 
-/* How many expired sessions one call removes, which takes a few milliseconds. It exceeds SESSIONS_RESERVE, so a
- * table that still has expired sessions afterwards is never full. */
+/* The most expired sessions that one call of `sessions_expire` removes, which takes a few milliseconds. A table exceeds
+ * its limit by at most SESSIONS_RESERVE (limits.py), and this number is larger. So a table that still has expired
+ * sessions after such a call is never full. */
 enum { REMOVED_AT_ONCE = 8192 };
 
 static inline uint64_t rotate_left(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
@@ -116,30 +117,49 @@ static int make_room(struct sessions *sessions)
 
 static void unlink_activity(struct sessions *sessions, struct session *session)
 {
-    *(session->older ? &session->older->younger : &sessions->oldest) = session->younger;
-    *(session->younger ? &session->younger->older : &sessions->youngest) = session->older;
+    if (session->older)
+        session->older->younger = session->younger;
+    else
+        sessions->oldest = session->younger;
+    if (session->younger)
+        session->younger->older = session->older;
+    else
+        sessions->youngest = session->older;
 }
 
 static void link_youngest(struct sessions *sessions, struct session *session)
 {
     session->older = sessions->youngest;
     session->younger = NULL;
-    *(sessions->youngest ? &sessions->youngest->younger : &sessions->oldest) = session;
+    if (sessions->youngest)
+        sessions->youngest->younger = session;
+    else
+        sessions->oldest = session;
     sessions->youngest = session;
 }
 
+/* Take the session out of the list for eviction. Unless `opened_index` is 0, put it back as the most recently active. */
 void sessions_set_evictable(struct sessions *sessions, struct session *session, uint64_t opened_index)
 {
     if (session->opened_index) {
-        *(session->idler ? &session->idler->busier : &sessions->idlest) = session->busier;
-        *(session->busier ? &session->busier->idler : &sessions->busiest) = session->idler;
+        if (session->idler)
+            session->idler->busier = session->busier;
+        else
+            sessions->idlest = session->busier;
+        if (session->busier)
+            session->busier->idler = session->idler;
+        else
+            sessions->busiest = session->idler;
         sessions->evictable_count--;
     }
     session->opened_index = opened_index;
     if (opened_index) {
         session->idler = sessions->busiest;
         session->busier = NULL;
-        *(sessions->busiest ? &sessions->busiest->busier : &sessions->idlest) = session;
+        if (sessions->busiest)
+            sessions->busiest->busier = session;
+        else
+            sessions->idlest = session;
         sessions->busiest = session;
         sessions->evictable_count++;
     }
@@ -190,9 +210,13 @@ struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION
     session->hash = (size_t)hash_of(sessions->key, id);
     put(sessions, (struct bucket){session, session->hash});
     session->before = sessions->newest;
-    *(sessions->newest ? &sessions->newest->after : &sessions->first) = session;
+    if (sessions->newest)
+        sessions->newest->after = session;
+    else
+        sessions->first = session;
     sessions->newest = session;
-    sessions->unsorted |= sessions->youngest && sessions->youngest->active_ns > active_ns;
+    if (sessions->youngest && sessions->youngest->active_ns > active_ns)
+        sessions->unsorted = 1;
     link_youngest(sessions, session);
     sessions->count++;
     return session;
@@ -200,10 +224,12 @@ struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION
 
 int session_set_caller(struct session *session, const char *caller, size_t bytes)
 {
-    if (bytes && !(session->caller = malloc(bytes)))
-        return 0;
-    if (bytes)
+    if (bytes) {
+        session->caller = malloc(bytes);
+        if (!session->caller)
+            return 0;
         memcpy(session->caller, caller, bytes);
+    }
     session->caller_bytes = bytes;
     return 1;
 }
@@ -214,7 +240,8 @@ void sessions_remove(struct sessions *sessions, struct session *session)
     size_t at = session->hash & mask;
     while (sessions->buckets[at].session != session)
         at = (at + 1) & mask;
-    /* Close the gap: move into it each later session that it would make unreachable. */
+    /* A search starts at a session's `home` bucket, and stops at an empty one. So a later session must move into the
+     * gap if the gap lies between its home and its bucket. The distances wrap around the end of the table. */
     for (size_t next = (at + 1) & mask; sessions->buckets[next].session; next = (next + 1) & mask) {
         size_t home = sessions->buckets[next].hash & mask;
         if (((next - home) & mask) >= ((next - at) & mask)) {
@@ -223,8 +250,14 @@ void sessions_remove(struct sessions *sessions, struct session *session)
         }
     }
     sessions->buckets[at].session = NULL;
-    *(session->before ? &session->before->after : &sessions->first) = session->after;
-    *(session->after ? &session->after->before : &sessions->newest) = session->before;
+    if (session->before)
+        session->before->after = session->after;
+    else
+        sessions->first = session->after;
+    if (session->after)
+        session->after->before = session->before;
+    else
+        sessions->newest = session->before;
     unlink_activity(sessions, session);
     sessions_set_evictable(sessions, session, 0);
     sessions->count--;
@@ -235,8 +268,10 @@ void sessions_remove(struct sessions *sessions, struct session *session)
 
 void sessions_expire(struct sessions *sessions, int64_t timeout_ns, int64_t clock_ns)
 {
-    struct session *oldest;
-    for (int left = REMOVED_AT_ONCE; (oldest = sessions_oldest(sessions)) && session_expiry_ns(oldest, timeout_ns) <= clock_ns; left--) {
+    for (int left = REMOVED_AT_ONCE;; left--) {
+        struct session *oldest = sessions_oldest(sessions);
+        if (!oldest || session_expiry_ns(oldest, timeout_ns) > clock_ns)
+            return;
         if (!left) {
             /* The rest stay in memory for now, but `has_expired` treats them as gone. */
             sessions->expired_before_ns = clock_ns - timeout_ns + 1;

@@ -8,9 +8,9 @@ not admitted changes nothing, except that the replies it acknowledges are droppe
 An idle session never confirms its last reply. So the large replies of all sessions share a bound
 (limits.py), beyond which a retry of an older one gets ANSWER_FORGOTTEN.
 
-Age is measured in log time without the jumps at the start of a term. So no session ages
-during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
-and when a session is opened.
+Age is measured on the *session clock*, which is log time without the jumps at the start of a term.
+So no session ages during an election or while the cluster is stopped. Old sessions are removed only
+at TIME entries and when a session is opened.
 
 A client may open its session as *evictable*. When the table is full, a new session evicts the
 evictable one that has been idle longest. An evicted id must never be opened again, since its
@@ -92,8 +92,8 @@ class Sessions:
         if id in table:
             last = table.open(id, clock_ns, caller)
             if last != -1 and not is_evictable:
-                # This happens through an older web server. A copy of this OPEN would undo an
-                # eviction.
+                # An older web server resumes an evictable session as an ordinary one. The session
+                # must then stay: after an eviction, a copy of this OPEN would open it again, empty.
                 table.set_evictable(id, 0)
             return last
         # The id may be that of an evicted session, or `since` is not an earlier entry at all.
@@ -102,9 +102,10 @@ class Sessions:
         # This is the entry that opened the evicted session, or 0 if none was evicted.
         evicted_index = table.make_room()
         self._evicted_index = max(self._evicted_index, evicted_index)
-        # The new session gets the evicted session's place even while the reserve is in use.
-        may_exceed = evicted_index or kind == SessionKind.SERVICE
-        last = table.open(id, clock_ns, caller, SESSIONS_RESERVE if may_exceed else 0)
+        # The *reserve* is room beyond the table's limit, for SERVICE sessions. A session that has
+        # evicted another may use it too, since the table can still be over its limit.
+        may_use_reserve = evicted_index or kind == SessionKind.SERVICE
+        last = table.open(id, clock_ns, caller, SESSIONS_RESERVE if may_use_reserve else 0)
         if last is not None and is_evictable:
             table.set_evictable(id, index)
         return last

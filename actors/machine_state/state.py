@@ -2,6 +2,9 @@
 
 Only the machine changes it. It has its own file so that the context can read it, and the
 snapshot can write and rebuild it.
+
+Newer fields have `repr=False`. The state's `repr` can reach a reply through a handler's context,
+and replies are replicated, so that text must not change.
 """
 
 from attrs import Factory, define, field, frozen
@@ -109,13 +112,14 @@ class State:
     # that hold none.
     build: bytes = b""
     previous_build: bytes = b""
-    # The last build with other code, while the previous one differs only in its data files.
+    # If the previous build differs from the active one only in its data files: the record of the
+    # last build that had other code.
     previous_code: bytes = field(default=b"", repr=False, kw_only=True)
     # The name of the build that was rolled back, aborted or refused. Only an UPGRADE entry activates it.
     withdrawn_build: str = ""
     # What to tell operators if that build was refused or aborted; from cluster version 9 on.
     build_refusal: str = field(default="", repr=False, kw_only=True)
-    # Left out of the repr, which can reach a reply through a handler's context.
+    # The positions of exporters and importers.
     streams: Streams = field(factory=Streams, repr=False)
     # The name of the build that was active before calls were checked (rules.py), if it stayed.
     unchecked_build: str = field(default="", repr=False)
@@ -139,8 +143,8 @@ class State:
     migrations: dict[str, AppliedMigration] = field(
         factory=dict[str, AppliedMigration], repr=False, kw_only=True
     )
-    # By actor type whose version the active build has raised without changing a value: a hash of all
-    # its actors at that time, by which a rollback sees whether any was written since.
+    # A hash of all actors of a type, as they were when the active build raised that type's version
+    # without changing a value. By this hash, a rollback sees whether any was written since.
     fingerprints: dict[int, int] = field(factory=dict[int, int], repr=False, kw_only=True)
     # The classes of the retained events that the active build does not fully describe, oldest first.
     former_events: tuple[FormerEventClass, ...] = field(default=(), repr=False, kw_only=True)
@@ -160,12 +164,13 @@ class State:
 
     @property
     def lasting_reading_ns(self) -> int:
-        """The last reading of the clock; 0 once log time has passed it, since it then decides nothing."""
+        """`reading_ns` as a snapshot stores it. It is 0 once log time has reached a later
+        microsecond, since the reading can then no longer affect the next one."""
         return self.reading_ns if self.reading_ns // 1_000 >= self.time_ns // 1_000 else 0
 
     def take_build_entry(self, kind: int, body: bytes) -> build_bodies.BuildBody:
-        """Decode an entry that may name a build, which uses up the parts. The first history id is
-        kept, whatever becomes of its build."""
+        """Decode the body of an entry that may name a build, and clear `build_parts`, which belong
+        to that entry. The first history id in the log is kept, even if its build is refused."""
         decoded = build_bodies.decode(kind, body, self.build_parts)
         self.build_parts = b""
         if decoded.history_id and self.history is None:

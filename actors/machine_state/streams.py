@@ -1,8 +1,10 @@
 """The replicated state of streams: a retention hold for each exporter, a position for each importer.
 
-A hold keeps the events that its exporter has not written yet, beyond the events that are retained
-anyway. An operator may give a hold of events a limit in bytes or in time. A hold that exceeds
-either limit is dropped: it no longer retains anything, and stays in the list with the reason.
+An *exporter* writes the cluster's events to a *sink*, such as a stream or a file. Its *hold* keeps
+the events that it has not written yet, beyond the events that are retained anyway. An operator may
+give a hold a limit in bytes or in time. A hold that exceeds either limit is dropped: it no longer
+retains anything, and stays in the list with the reason. *Posts*, the commands for another cluster
+(post.py), travel as events too, and have holds of their own.
 
 A *source* is a stream or a file that is being imported. Its position changes in the same step as
 the command that its message became (machine/requests/imports.py), so each message is applied
@@ -48,7 +50,8 @@ def next_digest(digest: int, checksum: int) -> int:
 
 
 def failure_in(answer: tuple[int, int, bytes]) -> str | None:
-    """Why an imported command has failed; None if it was applied."""
+    """Return why an imported command has failed, or None if it was applied. `answer` begins with
+    the status of the command's reply, and ends with its body."""
     status, _, text = answer
     if status in (Status.OK, Status.REPLY_TOO_LARGE):
         return None
@@ -132,7 +135,8 @@ class Origin:
     """The entry at which it was last begun or resumed."""
     early_taken: Digest = 0
     early_digest: Digest = 0
-    """The count and the hash when it was first resumed, which identify a copy from before it grew."""
+    """`Source.taken` and `digest` as they were when the source was first resumed. They identify a
+    copy of the source that was made before it grew."""
 
 
 @define
@@ -215,7 +219,10 @@ class Streams:
 
         def rank(name: str) -> tuple[bool, float]:
             origin = self.sources[name].origin
-            return self.pending_dead_letters(name) > 0, origin.claimed_index if origin else inf
+            has_dead_letters = self.pending_dead_letters(name) > 0
+            # Without an origin, the last use is unknown, and counts as the most recent.
+            last_use = origin.claimed_index if origin else inf
+            return has_dead_letters, last_use
 
         shown = {*nlargest(SOURCES_MAX, self.sources, key=rank)}
         return {name: source for name, source in self.sources.items() if name in shown}
@@ -242,9 +249,11 @@ class Streams:
 
     def set_tracking(self, source: str, tracking: Tracking | None) -> None:
         """Start or stop tracking a source."""
-        others = {} if self.tracking is UNSET else self.tracking
-        others.pop(source, None)
-        self.tracking = (others | {source: tracking} if tracking else others) or UNSET
+        by_source = {} if self.tracking is UNSET else self.tracking
+        by_source.pop(source, None)
+        if tracking:
+            by_source = by_source | {source: tracking}
+        self.tracking = by_source or UNSET
 
     def has_room_for(self, hold: str, *, with_reserve: bool = False) -> bool:
         """Whether a hold with this name exists or can be created."""

@@ -1,22 +1,26 @@
-"""What identifies a timer in the keys of the effects and jobs that its method starts.
+"""A timer's *cause*: the identity from which the effects and jobs of its method get their keys.
 
-A restored cluster fires a timer again, and must give its effects the keys that they had in the lost
-history. The keys depend on the timer as it was first set. An upcaster, a retry or a migration may have
-changed it in only one of the two histories, so from cluster version 9 on, whatever changes a timer
-records the original in `Timer.cause`.
+An effect has an idempotency key, by which its receiver recognizes a repetition. Suppose that a
+timer starts a payment, and the cluster is then restored from an older backup. The timer fires
+again, and its payment must get the same key as in the lost part of the log, or it is made twice. So
+the key is derived from the timer as it was first set: its id, actor, due time and message.
 
-The cause has the whole message, and not its hash, so that a timer's keys are the same under every
-cluster version. It cannot do without the message: a restored cluster gives the ids of lost timers to
-new ones.
+Which cause a timer has:
 
-A restored cluster also sets some timers again, under other ids. These are the timers that a timer,
-a job, a result or an imported message has set. If one of them is set for a point in time, it
-inherits its cause from what has set it. A timer that is set with a delay does not. After a restore
-it is due at a time that the lost history never reached, so its payment may be a new one.
+- Most timers are their own cause, and store nothing in `Timer.cause`.
+- A timer that an upcaster, a retry or a migration changes stores its original, from cluster version
+  9 on. The change may have happened only before the restore, or only after it.
+- If a timer, a job, an effect's result or an imported message sets a timer, a restored cluster sets
+  that timer again, under another id. So the new timer stores a hash of what has set it, in place of
+  its id and its message (`inherited_cause`). This applies only to a timer for a point in time. A
+  timer with a delay is due at another time after a restore, so its effects count as new ones.
 
-The cause also has what `context.due` and `context.local_due` need besides the timer's deadline.
+A stored original has the whole message, and not a hash of it. It then gives exactly the keys that
+the timer gave as its own cause, whichever the cluster version. The id alone would not do, since a
+restored cluster gives the ids of lost timers to new ones.
 
-All other timers are their own cause, and store nothing.
+A cause also carries two numbers that are no part of the identity. `context.due` and
+`context.local_due` need them besides the timer's deadline.
 """
 
 from typing import NamedTuple
@@ -34,17 +38,21 @@ class TimerCause(NamedTuple):
     id: int
     actor_type: int
     key: bytes
+    """The key of the timer's actor."""
     body: bytes
     delay_ns: int = 0
     """How much later than the original the timer is due. Unlike a deadline, this holds for every run
     of a schedule."""
     turn_delay_ns: int = 0
-    """How much later than its due time the timer takes its turn, which is its deadline."""
+    """How far the deadline lies after the *due time*, for which the app has asked. A timer that is
+    set for a past time may get the present as its deadline, so that it does not jump the queue.
+    Unlike `delay_ns`, this delay is not included in `context.due`."""
     utc_offset_s: int = 0
     """The offset of the schedule's zone at the due time, if the timer is a run of a schedule."""
 
     def encode(self) -> bytes:
-        """The bytes of `Timer.cause`. Cluster version 15 lacks the last two fields."""
+        """Return the bytes of `Timer.cause`. The last two fields are left out if both are 0, since
+        cluster versions up to 15 do not have them."""
         is_short = not self.turn_delay_ns and not self.utc_offset_s
         return encode(self[:-2] if is_short else tuple(self))
 

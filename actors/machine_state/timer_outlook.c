@@ -4,14 +4,17 @@
  * If a million timers are due at noon, the leader has to write many entries for them, and holds back the requests
  * that must not overtake them (runtime/replica/timer_outlook.h). It should know that in advance. So the *forecast*
  * goes through the timers in the order of their deadlines, and finds `full_ns`: the deadline of the first timer that
- * would not fit into one entry. Skipping ticks do not count, since an entry may leave them out.
+ * would not fit into one entry. An entry has a *room*, of which each timer takes a *size* that depends on its method.
+ * A *tick* is a timer that recurs within a second (ticks.py). Ticks that skip missed runs do not count, since an entry
+ * may leave them out.
  *
- * The heaps must not be changed for that. A small heap of *candidates* holds the timers whose parents have been
- * counted, and its top is always the earliest timer that has not.
+ * The table keeps its timers in several heaps, which the forecast must read in order without changing them. So it has
+ * a small heap of *candidates*: the top of each heap, and then the children of each timer that it has counted. The
+ * first candidate is always the earliest timer that has not been counted.
  *
- * A forecast reads at most one entry's worth of timers, and is kept until about half of those have changed. So it
- * costs a constant time for each timer. It can be out of date by that much, which an entry with twice the room makes
- * up for.
+ * A forecast reads at most one entry's worth of timers, and is kept until about half as many have been added or
+ * removed. So it costs a constant time for each timer. It can be out of date by half an entry, which an entry with
+ * twice the room makes up for.
  *
  * None of this is replicated. It only decides what a leader writes.
  */
@@ -23,7 +26,7 @@
 struct candidate {
     uint64_t deadline_ns;
     const struct timer_queue *queue;
-    uint32_t place;
+    uint32_t place; /* its index in that queue */
 };
 
 /* A binary heap of candidates, by deadline. */
@@ -125,10 +128,13 @@ static int64_t first_deadline_ns(const struct timer_table *self, int heap)
     return queue->count ? as_log_time(queued_at(queue, 0)->deadline_ns) : INT64_MAX;
 }
 
-/* Find the four times that the leader needs (entry_source.h). The first three are the earliest deadlines among
- * ever wider sets of timers: `holding_ns` counts no ticks, `ordered_ns` adds the ticks that catch up, and
- * `due_ns` adds the skipping ticks. A *tick* is a run of a frequent periodic timer. `backlog_ns` is when the due
- * timers no longer fit into one entry. */
+/* Find the four times that the leader needs (entry_source.h). INT64_MAX means never.
+ *
+ *     holding_ns   the first deadline among the app's timers that are no ticks
+ *     ordered_ns   the first deadline among those and the ticks that catch up on missed runs
+ *     due_ns       the first deadline among those and the ticks that skip missed runs
+ *     backlog_ns   when the due timers no longer fit into one entry
+ */
 int find_timer_outlook(struct timer_table *self, struct timer_deadlines *deadlines)
 {
     struct timer_forecast *forecast = &self->forecast;
@@ -170,6 +176,7 @@ PyObject *timers_note_overrun(PyObject *self, PyObject *time)
     Py_RETURN_NONE;
 }
 
+/* Set what one entry can fire, which discards the forecast. Sizes beyond the first TIMER_SIZES_MAX are ignored. */
 PyObject *timers_set_entry_room(PyObject *self, PyObject *arguments)
 {
     struct timer_forecast *current = &((struct timer_table *)self)->forecast;

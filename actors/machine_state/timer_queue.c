@@ -1,5 +1,7 @@
 /* Implements the queues in which the table of timers keeps their order (timer_queue.h).
  *
+ * A queue is an array in pages, and a *place* is an index into that array. It is either a heap or an unordered list.
+ *
  * A heap has four children for each node. To add a timer, or to fill the hole that a removed one leaves,
  * `fill_place` moves a *vacant* position up or down until the timer fits there. A list skips that step.
  *

@@ -15,13 +15,13 @@
 
 /* The number of fields that this file handles. TIMER_TICK is the index of the last field, and so counts the fields
  * before it. A timer that has that field is a tick, and is left to msgspec. No app has many of those. */
-enum { USUAL_FIELDS = TIMER_TICK };
+enum { HANDLED_FIELDS = TIMER_TICK };
 
 /* Reading */
 
 /* One timer of a record. The pointers lead into the record. */
 struct stored_timer {
-    uint64_t numbers[USUAL_FIELDS]; /* for the key, the body and the cause, their lengths */
+    uint64_t numbers[HANDLED_FIELDS]; /* for the key, the body and the cause, their lengths */
     const uint8_t *key, *body;
     const uint8_t *cause; /* NULL: it has none */
 };
@@ -29,33 +29,50 @@ struct stored_timer {
 /* Read one timer. Returns 0 without an exception if it has another layout. */
 static int read_stored(struct reader *reader, struct stored_timer *stored)
 {
-    static const char *const names[USUAL_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
-    static const int sorted[USUAL_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_CAUSE, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
+    static const char *const names[HANDLED_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
+    static const int sorted[HANDLED_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_CAUSE, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
     const uint8_t *head = next(reader, 1);
     if (!head)
         return 0;
-    int has_cause = *head == 0x80 + USUAL_FIELDS;
-    if (!has_cause && *head != 0x80 + USUAL_FIELDS - 1)
+    int has_cause = *head == 0x80 + HANDLED_FIELDS;
+    if (!has_cause && *head != 0x80 + HANDLED_FIELDS - 1)
         return 0;
     stored->cause = NULL;
 #pragma GCC unroll 7 /* so that the names and their lengths are constants */
-    for (int at = 0; at < USUAL_FIELDS; at++) {
+    for (int at = 0; at < HANDLED_FIELDS; at++) {
         int field = sorted[at];
         if (field == TIMER_CAUSE && !has_cause)
             continue;
-        uint64_t *number = &stored->numbers[field];
-        /* Read the field's name, check it, and read the head of its value. `*number` is the name's length for now. */
-        const uint8_t *name = (head = next(reader, 1)) ? next_str(reader, *head, number) : NULL;
-        if (!name || *number != strlen(names[field]) || !are_equal(name, (const uint8_t *)names[field], *number) || !(head = next(reader, 1)))
+        /* Read the field's name, and check it. */
+        head = next(reader, 1);
+        if (!head)
+            return 0;
+        uint64_t name_bytes = 0;
+        const uint8_t *name = next_str(reader, *head, &name_bytes);
+        if (!name || name_bytes != strlen(names[field]) || !are_equal(name, (const uint8_t *)names[field], name_bytes))
             return 0;
         /* Read the value. `*number` becomes the length of its bytes, or the integer, which must not be negative. */
-        int is_read = field == TIMER_KEY     ? (stored->key = next_bytes(reader, *head, number)) != NULL
-                      : field == TIMER_BODY  ? (stored->body = next_bytes(reader, *head, number)) != NULL
-                      : field == TIMER_CAUSE ? (stored->cause = next_bytes(reader, *head, number)) != NULL
-                                             : next_int(reader, *head, number) && (*head == 0xcf || (int64_t)*number >= 0);
+        head = next(reader, 1);
+        if (!head)
+            return 0;
+        uint64_t *number = &stored->numbers[field];
+        int is_read;
+        if (field == TIMER_KEY) {
+            stored->key = next_bytes(reader, *head, number);
+            is_read = stored->key != NULL;
+        } else if (field == TIMER_BODY) {
+            stored->body = next_bytes(reader, *head, number);
+            is_read = stored->body != NULL;
+        } else if (field == TIMER_CAUSE) {
+            stored->cause = next_bytes(reader, *head, number);
+            is_read = stored->cause != NULL;
+        } else {
+            is_read = next_int(reader, *head, number) && (*head == 0xcf || (int64_t)*number >= 0);
+        }
         if (!is_read)
             return 0;
     }
+    /* A `struct timer` has only 16 bits for each of these three. */
     return (stored->numbers[TIMER_ACTOR_TYPE] | stored->numbers[TIMER_KEY] | stored->numbers[TIMER_MESSAGE_ID]) <= UINT16_MAX;
 }
 
@@ -67,8 +84,8 @@ static void prefetch_cell(const struct hash_table *table, const void *bytes, siz
         __builtin_prefetch(&table->cells[key.hash & table->mask]);
 }
 
-/* Prefetch the cells that adding this timer will use, which would otherwise be two cache misses in a row. A long key
- * is cut short, and a wrong guess only costs time. */
+/* Prefetch the cells of the two hash tables that adding this timer will use, which would otherwise be two cache misses
+ * in a row. A long key is cut short, and so prefetches the wrong cell, which only costs time. */
 static void prefetch_cells(const struct timer_table *self, const struct stored_timer *stored)
 {
     struct {
@@ -86,8 +103,12 @@ static void prefetch_cells(const struct timer_table *self, const struct stored_t
 static int is_known(const struct timer_table *self, struct reader *reader)
 {
     const uint8_t *head = next(reader, 1);
-    uint64_t count = head ? *head & 0x0f : 0;
-    if (!head || !(*head >> 4 == 9 || (*head == 0xdc && next_number(reader, 2, &count))))
+    if (!head)
+        return 0;
+    uint64_t count = 0;
+    if ((*head & 0xf0) == 0x90)
+        count = *head & 0x0f;
+    else if (*head != 0xdc || !next_number(reader, 2, &count))
         return 0;
     struct reader trial = *reader;
     struct stored_timer stored;
@@ -110,9 +131,9 @@ static struct timer *add_stored(struct timer_table *self, const struct stored_ti
     return add_timer(self, timer) ? timer : NULL;
 }
 
-/* Add a record's timers to the table. Returns a list of those whose message id is not in the set `usual`, for Python
- * to look at, or None if the record is left to msgspec. `usual` has nothing to do with USUAL_FIELDS: it holds the
- * ids of the messages that are stored in the app's current version. */
+/* Add a record's timers to the table. Returns a list of the *unusual* ones for Python to look at, or None if the record
+ * is left to msgspec. A timer is usual if its message id is in the set `usual`, which holds the ids of the messages
+ * that are stored in the app's current version. */
 PyObject *load_timers(PyObject *object, PyObject *arguments)
 {
     struct timer_table *self = (struct timer_table *)object;
@@ -121,11 +142,15 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "y*O!", &payload, &PySet_Type, &usual))
         return NULL;
     struct reader reader = {payload.buf, (const uint8_t *)payload.buf + payload.len};
-    PyObject *new_others = is_known(self, &reader) ? PyList_New(0) : Py_NewRef(Py_None);
+    if (!is_known(self, &reader)) {
+        PyBuffer_Release(&payload);
+        Py_RETURN_NONE;
+    }
+    PyObject *new_unusual = PyList_New(0); /* an error makes it NULL */
     struct stored_timer stored;
-    /* The loop is skipped if the result is None, and ends early if an error makes it NULL. `last_usual` is the id that
-     * was last found in `usual`, so that a series of timers with that id needs no Python objects. */
-    for (int last_usual = -1; new_others && new_others != Py_None && read_stored(&reader, &stored);) {
+    /* The id that was last found in `usual`, so that a series of timers with that id needs no Python objects. */
+    int last_usual = -1;
+    while (new_unusual && read_stored(&reader, &stored)) {
         const struct timer *timer = add_stored(self, &stored);
         if (timer && timer->message_id == last_usual)
             continue;
@@ -133,18 +158,18 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
         int is_usual = new_timer ? PySet_Contains(usual, timer_field(self, new_timer, TIMER_MESSAGE_ID)) : -1;
         if (is_usual > 0)
             last_usual = timer->message_id;
-        else if (is_usual < 0 || PyList_Append(new_others, new_timer) < 0)
-            Py_CLEAR(new_others);
+        else if (is_usual < 0 || PyList_Append(new_unusual, new_timer) < 0)
+            Py_CLEAR(new_unusual);
         Py_XDECREF(new_timer);
     }
     PyBuffer_Release(&payload);
-    return new_others;
+    return new_unusual;
 }
 
 /* Writing */
 
 /* Besides its key, body and cause, a timer takes at most 53 bytes for its map and names, and 9 for the head of each value. */
-enum { STORED_TIMER_BYTES_MAX = 53 + USUAL_FIELDS * 9, ARRAY_HEAD_BYTES_MAX = 3 };
+enum { STORED_TIMER_BYTES_MAX = 53 + HANDLED_FIELDS * 9, ARRAY_HEAD_BYTES_MAX = 3 };
 
 static inline int write_field_name(uint8_t **at, const uint8_t *end, const char *name) { return write_str(at, end, name, strlen(name)); }
 
@@ -155,7 +180,7 @@ static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *tim
         return 0;
     uint32_t cause_bytes;
     const uint8_t *cause = timer_cause(timer, &cause_bytes);
-    uint8_t map_head = cause ? 0x80 + USUAL_FIELDS : 0x80 + USUAL_FIELDS - 1;
+    uint8_t map_head = cause ? 0x80 + HANDLED_FIELDS : 0x80 + HANDLED_FIELDS - 1;
     return write_number(at, end, map_head, 0, 0) &&
            write_field_name(at, end, "actor_type") && write_positive(at, end, timer->actor_type) &&
            write_field_name(at, end, "body") && write_bytes(at, end, timer->bytes + timer->key_bytes, timer->body_bytes) &&
@@ -166,7 +191,8 @@ static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *tim
            write_field_name(at, end, "message_id") && write_positive(at, end, timer->message_id);
 }
 
-/* Return the first timer from this position on, or NULL, and move the position past it. */
+/* Return the first timer from this position on, or NULL, and move the position past it. A *position* is an index into
+ * the records of `by_id`, which has holes where timers were removed. */
 static const struct timer *next_timer(const struct hash_table *by_id, unsigned int *position)
 {
     if (*position < by_id->first)
@@ -194,6 +220,7 @@ PyObject *timer_positions(PyObject *self, PyObject *arguments)
     return new_positions;
 }
 
+/* Return the record of `count` timers from the position `first` on, or None if it is left to msgspec. */
 PyObject *encode_timers(PyObject *self, PyObject *arguments)
 {
     const struct hash_table *by_id = &((struct timer_table *)self)->by_id;

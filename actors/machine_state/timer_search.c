@@ -32,12 +32,12 @@ static void keep_first(struct search *search)
     }
 }
 
-/* Search the timer at this place of a heap, and those below it. */
-static void search_from(struct search *search, const struct timer_queue *heap, uint64_t place)
+/* Search the timer at this index of a heap, and those below it. */
+static void search_from(struct search *search, const struct timer_queue *heap, uint64_t index)
 {
-    if (place >= heap->count)
+    if (index >= heap->count)
         return;
-    const struct queued_timer *queued = queued_at(heap, (uint32_t)place);
+    const struct queued_timer *queued = queued_at(heap, (uint32_t)index);
     if (queued->deadline_ns > search->now_ns || (search->last.timer && fires_before(&search->last, queued)))
         return;
     uint16_t message_id = queued->timer->message_id;
@@ -46,7 +46,7 @@ static void search_from(struct search *search, const struct timer_queue *heap, u
     if (search->count == 2 * search->count_max)
         keep_first(search);
     for (uint64_t child = 1; child <= TIMER_CHILDREN; child++)
-        search_from(search, heap, place * TIMER_CHILDREN + child);
+        search_from(search, heap, index * TIMER_CHILDREN + child);
 }
 
 PyObject *timers_due_among(PyObject *object, PyObject *arguments)

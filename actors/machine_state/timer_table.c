@@ -14,6 +14,9 @@
  * A ring is a circular list. `by_actor` points to its oldest timer, whose `previous` is the newest. In all three hash
  * tables, the records from `first` to `end` are in the order of insertion, and a removed one has the value 0.
  *
+ * A timer may also carry a *cause*, the identity for the keys of its effects (timer_causes.py). This file only stores
+ * those bytes.
+ *
  * Invariant: a timer is in all four or in none. `add_timer` undoes its earlier steps if it runs out of memory, and
  * `table_fault` checks all of this.
  */
@@ -108,7 +111,8 @@ static void uncount_kind(struct timer_table *self, const struct timer *timer)
         hash_table_remove(&self->kinds, record);
 }
 
-/* Add a timer to its actor's ring: before `next`, or else as the newest. */
+/* Add a timer to its actor's ring, just before `next`. If that is NULL, the timer goes before the oldest, which in a
+ * ring makes it the newest. */
 static int link_timer(struct timer_table *self, struct timer *timer, struct timer *next)
 {
     struct key key;
@@ -147,16 +151,17 @@ static void release_timer(struct timer_table *self, struct timer *timer)
 
 int may_have_effect(const struct timer_table *self, long actor_type, PyObject *key)
 {
-    const uint8_t *name = (const uint8_t *)PyBytes_AsString(key);
-    /* `find_actor` takes a timer, so make a temporary one with only this actor's name. */
-    struct timer *named = allocate_timer(actor_type, name, (size_t)Py_SIZE(key), name, 0);
-    if (!named) {
+    const uint8_t *actor_key = (const uint8_t *)PyBytes_AsString(key);
+    /* `find_actor` takes a timer, so make a temporary one with this actor's type and key, and an empty body. */
+    struct timer *probe = allocate_timer(actor_type, actor_key, (size_t)Py_SIZE(key), actor_key, 0);
+    if (!probe) {
         PyErr_Clear();
         return 1;
     }
-    struct key found;
-    const struct timer *oldest = timer_in(find_actor(self, named, &found)), *timer = oldest;
-    PyMem_Free(named);
+    struct key table_key;
+    const struct timer *oldest = timer_in(find_actor(self, probe, &table_key));
+    PyMem_Free(probe);
+    const struct timer *timer = oldest;
     while (timer && timer->message_id != EFFECT)
         timer = next_of_actor(timer, oldest);
     return timer != NULL;
@@ -229,6 +234,8 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
         PyErr_SetString(PyExc_TypeError, "it takes a Timer");
         return NULL;
     }
+    /* A deadline may exceed 64 bits, as an id may, so it is read in the same way, and capped below. Once a step has set
+     * an exception, the steps that check for one are skipped. */
     struct timer_id id, deadline;
     int has_id = read_timer_id(timer_field(self, object, TIMER_ID), &id);
     int has_deadline = read_timer_id(timer_field(self, object, TIMER_DEADLINE), &deadline);
@@ -241,17 +248,21 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
     const uint8_t *cause = NULL;
     if (!PyErr_Occurred() && timer_field(self, object, TIMER_CAUSE) != self->unset)
         cause = bytes_of(timer_field(self, object, TIMER_CAUSE), &cause_bytes);
-    const uint8_t *key = PyErr_Occurred() ? NULL : bytes_of(timer_field(self, object, TIMER_KEY), &key_bytes);
+    if (PyErr_Occurred())
+        return NULL;
+    const uint8_t *key = bytes_of(timer_field(self, object, TIMER_KEY), &key_bytes);
     const uint8_t *body = key ? bytes_of(timer_field(self, object, TIMER_BODY), &body_bytes) : NULL;
-    struct timer *timer = body ? allocate_timer(actor_type, key, (size_t)key_bytes, body, (size_t)body_bytes) : NULL;
+    if (!body)
+        return NULL;
+    struct timer *timer = allocate_timer(actor_type, key, (size_t)key_bytes, body, (size_t)body_bytes);
     if (timer && cause)
         timer = append_cause(timer, cause, (size_t)cause_bytes);
-    if (timer) {
-        timer->id = id;
-        timer->deadline_ns = deadline.high ? UINT64_MAX : deadline.low;
-        timer->message_id = (uint16_t)message_id;
-        timer->tick = (uint8_t)tick;
-    }
+    if (!timer)
+        return NULL;
+    timer->id = id;
+    timer->deadline_ns = deadline.high ? UINT64_MAX : deadline.low;
+    timer->message_id = (uint16_t)message_id;
+    timer->tick = (uint8_t)tick;
     return timer;
 }
 
@@ -267,6 +278,7 @@ PyObject *timer_object(const struct timer_table *self, const struct timer *timer
         cause_object(self, timer),
         tick_object(self, timer->tick),
     };
+    /* Store the values straight into the slots of a new `Timer`, without running its `__init__`. */
     PyObject *new_timer = PyErr_Occurred() ? NULL : PyType_GenericAlloc(self->timer_type, 0);
     for (int field = 0; field < TIMER_FIELDS; field++) {
         if (new_timer)
@@ -314,6 +326,7 @@ int add_timer(struct timer_table *self, struct timer *timer)
     struct key key;
     struct record *record = find_id(self, &timer->id, &key);
     struct timer *replaced = timer_in(record);
+    /* A replacement joins the ring right after the timer that it replaces, and so takes over its position. */
     struct timer *next_in_ring = NULL;
     if (replaced && is_of_same_actor(replaced, timer))
         next_in_ring = replaced->next;
@@ -460,15 +473,17 @@ static PyObject *timers_page(PyObject *self, PyObject *arguments)
 static PyObject *timers_of_actor(PyObject *self, PyObject *arguments)
 {
     long actor_type;
-    const uint8_t *name;
-    Py_ssize_t name_bytes;
-    int is_read = PyArg_ParseTuple(arguments, "ly#", &actor_type, &name, &name_bytes);
-    struct timer *named = is_read ? allocate_timer(actor_type, name, (size_t)name_bytes, name, 0) : NULL;
-    if (!named)
+    const uint8_t *actor_key;
+    Py_ssize_t key_bytes;
+    if (!PyArg_ParseTuple(arguments, "ly#", &actor_type, &actor_key, &key_bytes))
         return NULL;
-    struct key key;
-    const struct timer *oldest = timer_in(find_actor(table_of(self), named, &key));
-    PyMem_Free(named);
+    /* This is a temporary timer for `find_actor`, as in `may_have_effect`. */
+    struct timer *probe = allocate_timer(actor_type, actor_key, (size_t)key_bytes, actor_key, 0);
+    if (!probe)
+        return NULL;
+    struct key table_key;
+    const struct timer *oldest = timer_in(find_actor(table_of(self), probe, &table_key));
+    PyMem_Free(probe);
     PyObject *new_list = PyList_New(0);
     for (const struct timer *timer = oldest; new_list && timer; timer = next_of_actor(timer, oldest))
         append_or_clear(&new_list, timer_object(table_of(self), timer));
@@ -488,7 +503,8 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
         struct timer *timer = first_timer(self, 0);
         if (!timer || timer->deadline_ns > now_ns)
             break;
-        append_or_clear(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
+        int is_moved = move_to_queue(self, timer, HELD_TIMERS);
+        append_or_clear(&new_due, is_moved ? timer_object(self, timer) : NULL);
     }
     return new_due;
 }
@@ -531,6 +547,7 @@ static PyObject *timers_first_of_attempts(PyObject *self, PyObject *unused)
     return timer_or_none(self, first_queued(&table_of(self)->queues[ATTEMPT_TIMERS]));
 }
 
+/* Set the message ids of leftfold's own timers. If they have changed, move each timer to the heap that now suits it. */
 static PyObject *timers_set_own_ids(PyObject *object, PyObject *packed)
 {
     struct timer_table *self = table_of(object);

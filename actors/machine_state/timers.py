@@ -1,9 +1,10 @@
 """Timers: messages that actors have scheduled. They are replicated and fire in the order (deadline,
 id).
 
-Timers fire only in TIME entries. Logic reports the next deadline, and the leader writes such an
-entry when it is due, so an idle replica writes nothing, and the ordinals of an entry's commands are
-their positions. It also writes one ahead of the requests that would overtake a timer.
+Timers fire only in TIME entries, which hold no commands. The logic process reports the next
+deadline, and the leader writes such an entry when it is due, so an idle cluster writes nothing. The
+leader also writes one ahead of any requests that would otherwise overtake a timer. A recurring
+timer has a *schedule*, and each of its firings is a *run*.
 
 A timer whose method has failed is *parked*: it stays in the table, but is not due until an operator
 or a new build retries it. One whose method has rejected it is *dropped*, into a dead-letter queue.
@@ -11,7 +12,8 @@ or a new build retries it. One whose method has rejected it is *dropped*, into a
 A pending effect is stored as a timer too, with the message id EFFECT and a `PendingEffect` as its
 body. So its result can be parked or dropped in the same way. An effect whose retries have ended is
 *given up*. There are dead-letter queues for dropped timers, for dropped results, and for the
-given-up effects of each class. An item in them is an *orphan* once its actor has been deleted.
+given-up effects of each class. An item in them is *owed*, since it still waits for an operator, and
+is an *orphan* once its actor has been deleted. An `owner` is the type and the key of an actor.
 
 A timer gets its id when a handler sets it, so the order is deterministic. The id packs the index
 and the ordinal of that command with a counter. Timers are kept in a table that never pauses
@@ -38,16 +40,18 @@ from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phas
 from .timer_causes import cause_of, with_cause
 
 ORDINAL_SHIFT = 14
-"""Enough bits for all the timers that one command can set."""
+"""An id is `index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT | counter`. The counter has this many
+bits, which are enough for all the timers that one command can set."""
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
-"""Enough bits for all the commands in one entry."""
+"""The ordinal has 13 bits, which are enough for all the commands in one entry."""
 LATE_INDEX = 1 << 35
 """The entry by which half of the ids that fit into a signed 64-bit integer are used up, which may
 take only months. From here on, each command gets 16 ids, and a command that needs more takes the
 next command's."""
 FIRST_LATE_ID = LATE_INDEX << INDEX_SHIFT
 LATE_SHIFT = ORDINAL_SHIFT - 4
-"""Late ids are closer together by this many bits. They last for 55 years, at 20,000 entries a second."""
+"""From LATE_INDEX on, an id's distance from FIRST_LATE_ID is shifted right by this many bits, which
+leaves 4 bits for the counter. Such *late* ids last for 55 years, at 20,000 entries a second."""
 PAGE_TIMERS = 256
 """A loop over the table makes Python objects of this many timers at a time."""
 PARKED_RUNS_MAX = 100
@@ -139,7 +143,8 @@ class Schedule:
 
 
 class TimerTable(_native.TimerTable, Mapping[int, Timer]):
-    """Timers by id, in the order in which they were set. None may be added during a loop over it."""
+    """Timers by id, in the order in which they were set. No timer may be added during a loop over
+    the table."""
 
     __slots__ = ()
 
@@ -225,19 +230,20 @@ class Timers:
         return f"Timers(next_id={self.next_id}, by_id={self.by_id!r}, _heap={heap})"
 
     def reserve(self, position: tuple[int, int] | None = None, rules: Rules | None = None) -> int:
-        """The id of the next timer. Only a transaction that is rolled back gives its ids back.
+        """Reserve and return the id of the next timer. Only a transaction that is rolled back gives
+        its ids back.
 
-        With the position of the command, the id depends on that alone, and not on how many timers
-        others have set.
+        `position` is the index and the ordinal of the running command. With it, the id skips ahead
+        to that command's first id. So it does not depend on how many timers others have set.
         """
         id = self.next_id
         if position is not None:
             assert rules is not None, "the ids of a position depend on the rules"
             index, ordinal = position
-            first = index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT
+            first_id = index << INDEX_SHIFT | ordinal << ORDINAL_SHIFT
             if index >= LATE_INDEX and rules.late_ids_packed:
-                first = FIRST_LATE_ID + ((first - FIRST_LATE_ID) >> LATE_SHIFT)
-            id = max(id, first)
+                first_id = FIRST_LATE_ID + ((first_id - FIRST_LATE_ID) >> LATE_SHIFT)
+            id = max(id, first_id)
         self.next_id = id + 1
         return id
 
@@ -265,21 +271,26 @@ class Timers:
         If too many runs are parked, or there are `timers_max` timers, the schedule itself is parked
         at this run."""
         schedule = self.schedules[run.id]
-        failed = tuple(id for id in schedule.failed_runs if id in self.by_id)
-        if len(failed) < PARKED_RUNS_MAX and len(self.by_id) < timers_max:
+        still_parked = tuple(id for id in schedule.failed_runs if id in self.by_id)
+        if len(still_parked) < PARKED_RUNS_MAX and len(self.by_id) < timers_max:
+            # A run has the id of its schedule. Under a new id, it becomes a separate timer.
             run = run.rewritten(self.reserve(position, rules), run.body, rules)
-            self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
+            failed_runs = (*still_parked, run.id)
+            self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=failed_runs)
         self.park(run, failure)
 
     def drop(self, item: Dropped, rules: Rules) -> None:
-        """Keep a timer, a result or an effect, which was taken out."""
+        """Put a timer, a result or an effect into its dead-letter queue. The caller has taken it
+        out of the table."""
         queue = self.add_dead_letter(item)
         # Only older cluster versions limit the queues.
         if rules.owed_work_kept:
             return
         if len(queue) > (GIVEN_UP_MAX if item.is_given_up else DROPPED_MAX):
             queue.forget_oldest()
-        small_bytes_max = SMALL_DROPPED_BYTES_MAX * (2 if queue is self.dropped else 1)
+        small_bytes_max = SMALL_DROPPED_BYTES_MAX
+        if queue is self.dropped:  # Its items hold both an effect and a result.
+            small_bytes_max *= 2
         if rules.messages_enlarged and len(item.timer.body) > small_bytes_max:
             _forget_oldest_large(queue, small_bytes_max)
 
@@ -287,11 +298,11 @@ class Timers:
         """Append an item to the dead-letter queue for its kind, and return that queue."""
         if not item.is_given_up:
             queue = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
-            queue.pop(item.timer.id, None)
+            queue.pop(item.timer.id, None)  # An item that is dropped again goes to the end.
             queue[item.timer.id] = item
             return queue
         effect = decode_effect(item.timer.body)
-        self.forget_given_up(effect.key)  # A named key may be used again.
+        self.forget_given_up(effect.key)  # An earlier effect may have had the same key.
         if effect.message_id not in self.given_up:
             self.given_up[effect.message_id] = _new_dead_letter_queue()
         self.given_up[effect.message_id][effect.key] = item
@@ -437,10 +448,14 @@ class Timers:
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
         if isinstance(id, str):
-            kept = self.find_given_up(id)  # The app has not heard that it was given up.
-            if kept is not None and kept.timer.owner == (actor_type, key):
+            # The app is not told that an effect was given up, so it may still cancel that effect.
+            given_up = self.find_given_up(id)
+            if given_up is not None and given_up.timer.owner == (actor_type, key):
                 self.forget_given_up(id)
-        timer = self.by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
+            timer_id = self.effects.by_key.get(id, 0)  # No timer has the id 0.
+        else:
+            timer_id = id
+        timer = self.by_id.get(timer_id)
         if timer is None or timer.key != key or timer.actor_type != actor_type:
             return
         if timer.message_id != EFFECT:
@@ -455,6 +470,7 @@ class Timers:
         if effect.phase is Phase.FINISHED:
             return
         if effect.phase is not Phase.RUNNING:
+            # Keep workers from leasing it, and make its timer due at once.
             effect = evolve(effect, phase=Phase.BACKOFF)
             timer = evolve(timer, deadline_ns=CANCELLED_NS)
         body = msgspec.msgpack.encode(evolve(effect, give_up_ns=CANCELLED_NS))
@@ -468,7 +484,8 @@ class Timers:
         """Queue effects by the groups that an app with these messages declares. If many are waiting
         in other groups, the logic process moves the rest with `regroup_effects`."""
         options = options_by_id(messages)
-        self.effects.group_by({id: each.group for id, each in options.items() if each.group})
+        group_fields = {id: option.group for id, option in options.items() if option.group}
+        self.effects.group_by(group_fields)
         self.regroup_effects()
 
     def regroup_effects(self) -> bool:
@@ -485,10 +502,11 @@ class Timers:
     def due(
         self, now_ns: int, maximum: int, waiting: Container[tuple[int, bytes]] = ()
     ) -> list[Timer]:
-        """Take the timers that are due, at most `maximum`, in the order they fire.
+        """Return the timers that are due, at most `maximum`, in the order in which they fire.
 
-        They stay cancellable until `take`, since one that fires may cancel the next. Timers of the
-        actors in `waiting` are kept, and fire after `wake`.
+        They stay in the table until `take`, since one that fires may cancel the next. But they are
+        *held*, which means that they are not due again until `wake`. The due timers of the actors
+        in `waiting` are held too, but not returned.
         """
         if not waiting:
             return self.by_id.hold_due(now_ns, maximum)
@@ -535,6 +553,6 @@ class Timers:
         effects = {timer.id for timer in self.by_id.values() if timer.message_id == EFFECT}
         assert effects == set(self.effects.by_key.values())
         pending = map(self.effect_with, self.effects.by_key)
-        assert {(id, key) for id, keys in self.effects.by_class.items() for key in keys} == {
-            (each.message_id, each.key) for each in pending if each.phase is not Phase.FINISHED
-        }
+        indexed = {(id, key) for id, keys in self.effects.by_class.items() for key in keys}
+        unfinished = (effect for effect in pending if effect.phase is not Phase.FINISHED)
+        assert indexed == {(effect.message_id, effect.key) for effect in unfinished}

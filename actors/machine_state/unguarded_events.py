@@ -30,8 +30,8 @@ class UnguardedEvents:
     def __init__(self, actors: ActorTypes, kept: _native.RetainedEvents) -> None:
         self.actors = actors
         self._guarded: dict[int, dict[int, Admits]] = {}
-        """The rules of each class that has a rule which lists callers, by the same ids as in
-        `OwnedKeys`."""
+        """Whom each rule admits, by actor type and then by the same message ids as in `OwnedKeys`.
+        An actor type is here only if one of its rules restricts events to certain callers."""
         self._floors: dict[int, Position] = {}
         """The position of each class's last public event whose rule is now a function."""
         for actor_type, actor in actors.items():
@@ -61,8 +61,14 @@ class UnguardedEvents:
 
 
 def _key_of(caller: bytes, kind: type) -> bytes | Literal[False]:
-    """The key that has the caller's name, if there is one."""
+    """Return the encoded key of the actor that this caller owns, or False if there is none. That is
+    the key of type `kind` whose text is exactly the caller's name: "7" owns 7, but "07" does not.
+    """
+    if not caller:
+        return False
     with suppress(ValueError, OverflowError):
-        if caller and str(key := kind(name := caller.decode())) == name:
+        name = caller.decode()
+        key = kind(name)
+        if str(key) == name:
             return encode_key(kind, key)
     return False

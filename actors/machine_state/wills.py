@@ -11,8 +11,9 @@ deadline.
 A will is *admitted* if its guard accepted the user when the will was set. It then runs without that
 guard, even if the user has lost access meanwhile.
 
-The *owner* of a will is a user or a page. Of the pages of one user that have the same will, the
-last one runs it.
+The *owner* of a will is a user or one of a user's pages, and its *caller* is that user's name. If
+several pages of one user have the same will, it runs only when the last of them leaves. A `Bequest`
+is what makes two wills the same.
 """
 
 from collections import Counter
@@ -79,7 +80,7 @@ class WillOwner:
     def forget_admissions_to(self, key: bytes, message_ids: set[int]) -> None:
         """Guard the wills for one actor again."""
         admitted = self.admitted or []
-        kept = [each for each in admitted if each.key != key or each.message_id not in message_ids]
+        kept = [will for will in admitted if will.key != key or will.message_id not in message_ids]
         self.admitted = kept or UNSET
 
 
@@ -105,9 +106,11 @@ class Wills:
         return max(min(self._by_deadline), self._retry_ns) if self._by_deadline else None
 
     def holds(self, bequest: Bequest, *, is_admitted: bool) -> bool:
-        """Whether any owner has this will. A guarded one cannot stand in for one that is admitted."""
-        held = self._bequests
-        return (bequest, True) in held or (not is_admitted and (bequest, False) in held)
+        """Return whether some owner has a will that can stand in for this one. An admitted will
+        always can. A will that must still pass its guard can stand in only for another such."""
+        if (bequest, True) in self._bequests:
+            return True
+        return not is_admitted and (bequest, False) in self._bequests
 
     def has_admitted(self, owner: bytes, command: EncodedCommand) -> bool:
         """Whether this owner has the will, and it has passed its guard."""
@@ -125,28 +128,28 @@ class Wills:
         """Add a will, replacing any with the same message and key. Raises Rejected."""
         if len(command.key) + len(command.body) > WILL_BYTES_MAX:
             raise Rejected(f"a command for leaving has at most {WILL_BYTES_MAX} bytes with its key")
-        others = self._others(owner, command)
-        if len(others) >= WILLS_PER_OWNER_MAX:
+        other_wills = self._others(owner, command)
+        if len(other_wills) >= WILLS_PER_OWNER_MAX:
             raise Rejected(f"a user has at most {WILLS_PER_OWNER_MAX} commands for leaving")
         if owner not in self.by_owner:
             if len(self.by_owner) >= OWNERS_MAX:
                 raise Rejected("too many users have commands for leaving: try again later")
             self.restore(WillOwner(owner, caller, 0, []))
-        self._set_commands(self.by_owner[owner], others, command, is_admitted)
+        self._set_commands(self.by_owner[owner], other_wills, command, is_admitted)
         self.postpone(owner, deadline_ns)
 
     def replace(self, owner: bytes, old: EncodedCommand, new: EncodedCommand) -> None:
-        """Give a will another encoding, in its place among the others."""
+        """Give a will another encoding, and keep its position among the owner's wills."""
         if will_owner := self.by_owner.get(owner):
             self._count(will_owner, -1)
             for commands in will_owner.commands, will_owner.admitted or []:
-                commands[:] = (new if each == old else each for each in commands)
+                commands[:] = (new if will == old else will for will in commands)
             self._count(will_owner, 1)
 
     def cancel(self, owner: bytes, command: EncodedCommand) -> None:
         """Remove the will with this message and key, if there is one."""
-        if others := self._others(owner, command):
-            self._set_commands(self.by_owner[owner], others)
+        if other_wills := self._others(owner, command):
+            self._set_commands(self.by_owner[owner], other_wills)
         elif owner in self.by_owner:
             self._remove(owner)
 
@@ -162,7 +165,7 @@ class Wills:
     def postpone(self, owner: bytes, deadline_ns: int) -> None:
         """Move an owner's deadline, but never to an earlier time."""
         will_owner = self.by_owner.get(owner)
-        deadline_ns = -(-deadline_ns // STEP_NS) * STEP_NS
+        deadline_ns = -(-deadline_ns // STEP_NS) * STEP_NS  # Round up.
         if will_owner is not None and deadline_ns > will_owner.deadline_ns:
             self._unschedule(will_owner)
             will_owner.deadline_ns = deadline_ns
@@ -171,9 +174,10 @@ class Wills:
     def take_due(self, clock_ns: int, count_max: int, wait_ns: int = 0) -> list[WillOwner]:
         """Remove and return the owners who were due `wait_ns` ago, by deadline and then by owner.
 
-        If `wait_ns` is not 0, some owners may be past their deadline and still have to wait. They
-        would ask for another TIME entry at once, so `_retry_ns` puts that entry off. This is not
-        done while more than `count_max` owners can run already.
+        `wait_ns` gives the requests that are queued at the leader time to run first. If it is not
+        0, some owners may be past their deadline and still have to wait. `next_deadline_ns` would
+        then ask for another TIME entry at once, so `_retry_ns` puts that entry off. But if more
+        than `count_max` owners can run already, the next entry is needed at once for the rest.
         """
         due = sorted(
             (deadline_ns, owner)
@@ -193,7 +197,8 @@ class Wills:
             self._count(will_owner, 1)
 
     def forget_admissions_to(self, key: bytes, message_ids: set[int]) -> None:
-        """Guard the wills for one actor again."""
+        """Make the wills for one actor pass their guards again. The actor is given by its key and
+        the ids of the messages that its class takes."""
         for owner in [*self.admitted_by_key.get(key, ())]:
             will_owner = self.by_owner[owner]
             if any(command.message_id in message_ids for command in will_owner.commands):
@@ -220,8 +225,11 @@ class Wills:
         admitted if they were, and `is_admitted` applies to the new one."""
         self._count(will_owner, -1)
         added = [] if new is None else [new]
-        admitted = [*filter(will_owner.has_admitted, kept), *(added if is_admitted else ())]
-        will_owner.commands, will_owner.admitted = kept + added, admitted or UNSET
+        admitted = [*filter(will_owner.has_admitted, kept)]
+        if is_admitted:
+            admitted += added
+        will_owner.commands = kept + added
+        will_owner.admitted = admitted or UNSET
         self._count(will_owner, 1)
 
     def _count(self, will_owner: WillOwner, change: int) -> None:

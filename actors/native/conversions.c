@@ -76,10 +76,10 @@ int parse_named(PyObject *fields, const char *format, char **names, ...)
         return 0;
     }
     PyObject *no_arguments = PyTuple_New(0);
-    va_list places;
-    va_start(places, names);
-    int is_read = no_arguments && PyArg_VaParseTupleAndKeywords(no_arguments, fields, format, names, places);
-    va_end(places);
+    va_list destinations;
+    va_start(destinations, names);
+    int is_read = no_arguments && PyArg_VaParseTupleAndKeywords(no_arguments, fields, format, names, destinations);
+    va_end(destinations);
     Py_XDECREF(no_arguments);
     return is_read;
 }
@@ -101,11 +101,18 @@ void end_instance(PyObject *self)
 PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t count, PyObject *names,
                          PyObject **new_named)
 {
-    Py_ssize_t before = first != NULL;
+    Py_ssize_t first_count = first ? 1 : 0;
     *new_named = names ? PyDict_New() : NULL;
-    PyObject *new_arguments = !names || *new_named ? PyTuple_New(before + count) : NULL;
-    for (Py_ssize_t at = 0; new_arguments && at < before + count; at++)
-        PyTuple_SetItem(new_arguments, at, Py_NewRef(at < before ? first : arguments[at - before]));
+    if (names && !*new_named)
+        return NULL;
+    PyObject *new_arguments = PyTuple_New(first_count + count);
+    if (!new_arguments)
+        return NULL;
+    if (first)
+        PyTuple_SetItem(new_arguments, 0, Py_NewRef(first));
+    for (Py_ssize_t at = 0; at < count; at++)
+        PyTuple_SetItem(new_arguments, first_count + at, Py_NewRef(arguments[at]));
+    /* As in any vectorcall, the values of the keyword arguments follow the positional ones. */
     for (Py_ssize_t at = 0; new_arguments && names && at < PyTuple_Size(names); at++)
         if (PyDict_SetItem(*new_named, PyTuple_GetItem(names, at), arguments[count + at]) < 0)
             Py_CLEAR(new_arguments);
@@ -118,9 +125,13 @@ PyObject *next_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank, PyO
         *new_fields = PyObject_GenericGetDict(object, NULL);
     PyObject *key, *value = NULL;
     Py_ssize_t position = rank - 1;
-    /* Try the entry at the guessed position first, and look the name up only if another key is there. */
-    if (*new_fields && !(rank && PyDict_Next(*new_fields, &position, &key, &value) && key == name))
-        value = PyDict_GetItemWithError(*new_fields, name);
+    if (*new_fields) {
+        /* `rank` is a guess at the field's position in the dict, counted from 1, or 0 for no guess. Look the name up only
+         * if another key is at that position. */
+        int is_guess_right = rank && PyDict_Next(*new_fields, &position, &key, &value) && key == name;
+        if (!is_guess_right)
+            value = PyDict_GetItemWithError(*new_fields, name);
+    }
     if (!value && PyErr_Occurred())
         PyErr_Clear();
     return value;

@@ -1,7 +1,9 @@
 /* The base class of `Actor`. An instance stores its own key, and finds its context in the running transaction.
  *
  * A `struct actors` is the transaction's record of one actor class, with the table of its instances. To *reach* an
- * actor is to make it part of the transaction.
+ * actor is to make it part of the transaction. `active_log`, the undo log, is set only while a transaction runs.
+ *
+ * An actor's key is stored as bytes. An object that was made by calling its class has no key, and is not in the state.
  */
 #include "plain.h"
 
@@ -15,36 +17,48 @@ struct actors *actors_of(struct transaction *transaction, PyObject *instance)
     return transaction->current && transaction->current->class == class ? transaction->current : actors_for(transaction, class);
 }
 
-/* The getter of `key`, which decodes the stored bytes by the class's key type. */
+/* The getter of `key`, which decodes the stored bytes by the class's `__key_type__`. That is a class, or for a tuple or
+ * an enum a `TextKey`, which describes how such a key is stored as text. A str, an int and most tuples are decoded in
+ * C, and other keys in Python. */
 static PyObject *actor_key(PyObject *self, void *unused)
 {
     (void)unused;
-    static PyObject *name, *decode_name, *from_bytes_name;
+    static PyObject *key_type_name, *decode_name, *from_bytes_name;
     PyObject *key = ((struct keyed_actor *)self)->key;
-    if (!key && !active_log) /* in a handler, the text is replicated */
+    /* Within a handler, an error's text is replicated and cannot be improved, so there are two texts. */
+    if (!key && !active_log)
         return PyErr_Format(PyExc_AttributeError, "this object has no key: it was made by calling its class, or is a copy in a reply");
     if (!key)
         return PyErr_Format(PyExc_AttributeError, "this object has no key: get an actor with `at`, and not by calling its class");
-    PyObject *new_type = name || (name = PyUnicode_InternFromString("__key_type__")) ? PyObject_GetAttr(self, name) : NULL;
-    if (!new_type)
+    if (!key_type_name)
+        key_type_name = PyUnicode_InternFromString("__key_type__");
+    if (!key_type_name)
         return NULL;
-    Py_DECREF(new_type); /* the class keeps it */
-    if (new_type == (PyObject *)&PyUnicode_Type)
+    PyObject *key_type = PyObject_GetAttr(self, key_type_name);
+    if (!key_type)
+        return NULL;
+    Py_DECREF(key_type); /* the class keeps it */
+    if (key_type == (PyObject *)&PyUnicode_Type)
         return PyUnicode_DecodeUTF8(PyBytes_AsString(key), Py_SIZE(key), NULL);
     int64_t number; /* little-endian, like every machine that leftfold runs on */
-    if (new_type == (PyObject *)&PyLong_Type && Py_SIZE(key) == sizeof number) {
+    if (key_type == (PyObject *)&PyLong_Type && Py_SIZE(key) == sizeof number) {
         memcpy(&number, PyBytes_AsString(key), sizeof number);
         return PyLong_FromLongLong(number);
     }
-    if (!from_bytes_name && (!(decode_name = PyUnicode_InternFromString("__decode_key__")) ||
-                             !(from_bytes_name = PyUnicode_InternFromString("from_bytes"))))
-        return NULL;
-    if (!PyType_Check(new_type)) { /* a TextKey */
+    if (!from_bytes_name) {
+        decode_name = PyUnicode_InternFromString("__decode_key__");
+        if (!decode_name)
+            return NULL;
+        from_bytes_name = PyUnicode_InternFromString("from_bytes");
+        if (!from_bytes_name)
+            return NULL;
+    }
+    if (!PyType_Check(key_type)) { /* a TextKey */
         const struct actors *actors = active_log ? actors_of(active_transaction(), self) : NULL;
         PyObject *new_tuple = actors ? decode_tuple_key(actors, key) : NULL;
-        return new_tuple ? new_tuple : PyObject_CallMethodObjArgs(new_type, from_bytes_name, key, NULL);
+        return new_tuple ? new_tuple : PyObject_CallMethodObjArgs(key_type, from_bytes_name, key, NULL);
     }
-    return PyObject_CallMethodObjArgs(self, decode_name, new_type, key, NULL);
+    return PyObject_CallMethodObjArgs(self, decode_name, key_type, key, NULL);
 }
 
 static int is_same_key(PyObject *key, PyObject *other)
@@ -60,11 +74,12 @@ static PyObject *actor_context(PyObject *self, void *unused)
     struct transaction *transaction = active_transaction();
     if (!transaction)
         return NULL;
-    PyObject *key = key_of_actor(transaction, self), *current = *context_slot(transaction, transaction->key_at);
+    PyObject *key = key_of_actor(transaction, self);
+    PyObject *running_key = *context_slot(transaction, transaction->key_at);
     struct actors *actors = actors_of(transaction, self);
     if (!actors)
         return PyErr_Format(PyExc_AttributeError, "this object has no context: get an actor with `at`, and not by calling its class");
-    if (actors == transaction->current && is_same_key(key, current))
+    if (actors == transaction->current && is_same_key(key, running_key))
         return Py_NewRef(transaction->context);
     return PyObject_CallMethodObjArgs(transaction->context, bound_to_name, self, NULL);
 }
@@ -73,10 +88,12 @@ static PyObject *actor_context(PyObject *self, void *unused)
  * error, and return NULL. */
 static struct actors *checked_actors(struct transaction *transaction, PyObject *class)
 {
-    if (transaction && transaction->current && transaction->current->class == class)
+    if (!transaction)
+        return NULL;
+    if (transaction->current && transaction->current->class == class)
         return transaction->current;
-    struct actors *actors = transaction ? actors_for(transaction, class) : NULL;
-    if (transaction && !actors)
+    struct actors *actors = actors_for(transaction, class);
+    if (!actors)
         Py_XDECREF(PyObject_CallMethod(transaction->context, "_actor_type", "O", class));
     return actors;
 }
@@ -94,7 +111,9 @@ static PyObject *note_remedy(void)
     return NULL;
 }
 
-/* Implement `Actor.at`: return the actor with this key, which joins the transaction. */
+/* Implement `Actor.at`: return the actor with this key, which joins the transaction. A key that C cannot encode is left
+ * to the context. A missing actor is created, unless its class has a command that creates it. The result is then a
+ * stand-in (missing_actor.py). */
 static PyObject *actor_at(PyObject *class, PyObject *key)
 {
     struct transaction *transaction = active_transaction();
@@ -228,14 +247,18 @@ static PyObject *call_as(PyObject *module, PyObject *const *arguments, Py_ssize_
 {
     (void)module;
     struct transaction *transaction = active_transaction();
-    struct actors *actors =
-        transaction && count >= 2 && PyObject_TypeCheck(arguments[0], actor_base_type) ? actors_of(transaction, arguments[0]) : NULL;
-    struct savepoint savepoint;
-    if (transaction && !actors)
-        return PyErr_Format(PyExc_TypeError, "it takes an actor and a function");
-    if (!transaction || !begin_call(transaction, &savepoint, actors, ((struct keyed_actor *)arguments[0])->key, 0))
+    if (!transaction)
         return NULL;
-    return end_call(transaction, &savepoint, PyObject_Vectorcall(arguments[1], arguments + 2, (size_t)count - 2, names), 0);
+    struct actors *actors = NULL;
+    if (count >= 2 && PyObject_TypeCheck(arguments[0], actor_base_type))
+        actors = actors_of(transaction, arguments[0]);
+    if (!actors)
+        return PyErr_Format(PyExc_TypeError, "it takes an actor and a function");
+    struct savepoint savepoint;
+    if (!begin_call(transaction, &savepoint, actors, ((struct keyed_actor *)arguments[0])->key, 0))
+        return NULL;
+    PyObject *new_result = PyObject_Vectorcall(arguments[1], arguments + 2, (size_t)count - 2, names);
+    return end_call(transaction, &savepoint, new_result, 0);
 }
 
 /* Call a guard's function as if it were a query of the actor with this class and key. Its writes are rolled back. */
@@ -274,6 +297,9 @@ int add_actor_functions(PyObject *module)
         {"read_as", read_as, METH_VARARGS, "(class, key as bytes, function): call it as a nested query of that actor."},
         {NULL, NULL, 0, NULL},
     };
-    return (bound_to_name = PyUnicode_InternFromString("_bound_to")) && (missing_name = PyUnicode_InternFromString("_missing")) &&
-           PyModule_AddFunctions(module, functions) == 0;
+    bound_to_name = PyUnicode_InternFromString("_bound_to");
+    if (!bound_to_name)
+        return 0;
+    missing_name = PyUnicode_InternFromString("_missing");
+    return missing_name && PyModule_AddFunctions(module, functions) == 0;
 }

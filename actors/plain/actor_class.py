@@ -3,6 +3,10 @@
 A subclass is an actor type from the moment it is defined. Its annotated attributes are its state, and
 each `@command`, `@query` and `@timer` gets a message class (methods.py). It is an attrs class with
 slots, like an `@actor` class, so snapshots and versions are the same for both styles.
+
+The metaclass `ActorClass` does the work, with the helpers that follow it. `Actor` itself comes
+last. `Definitions.rules` are the rules under which the build is imported: a build from an old log
+must get the same classes as when it was new.
 """
 # The lookups are the context's, which keeps them out of its public names:
 # pyright: reportPrivateUsage=false
@@ -120,20 +124,21 @@ class ActorClass(ABCMeta):
         set_class_guard(defined, allow, key)
         set_audience_option(defined, audience)
         guards = class_guard(defined), *(method.guard for method in methods)
-        for guard in filter(None, guards) if text_key else ():
+        if text_key:
             # Check each guard again as for a tuple key. Such a key travels as text, but is no
             # caller's name, so `allow="owner"` must be refused.
-            guard_of(guard.allow, name, tuple)
-        defined.at = vars(_native.ActorBase)["at"].__get__(
-            None, defined
-        )  # Bind it once, and not at each call.
+            for guard in filter(None, guards):
+                guard_of(guard.allow, name, tuple)
+        # Bind the class method `at` once, and not at each call.
+        defined.at = vars(_native.ActorBase)["at"].__get__(None, defined)
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
         return defined
 
     def __setattr__(cls, name: str, value: object) -> None:
         # Only leftfold's own descriptors may take the place of a field's slot.
-        fields = () if hasattr(type(value), "__get__") else getattr(cls, "__attrs_attrs__", ())
+        is_descriptor = hasattr(type(value), "__get__")
+        fields = () if is_descriptor else getattr(cls, "__attrs_attrs__", ())
         if name not in RESERVED and any(field.name == name for field in fields):
             refuse_new_code(
                 f"{cls.__qualname__}.{name} is a field, so it cannot be assigned on its class",
@@ -171,11 +176,15 @@ def _fields(cls: type, found: list[Any]) -> list[Any]:
     """Transform the fields of an actor class. A field without a default may follow one that has
     one, and is then passed by keyword."""
     fields = with_own_defaults(cls, inheritance.with_mixin_fields(cls, found, RESERVED))
-    has_default = [field.default is not attrs.NOTHING for field in fields]
-    return [
-        field.evolve(kw_only=True) if any(has_default[:at]) and not has_default[at] else field
-        for at, field in enumerate(fields)
-    ]
+    transformed: list[Any] = []
+    follows_default = False
+    for field in fields:
+        is_required = field.default is attrs.NOTHING
+        needs_keyword = is_required and follows_default
+        transformed.append(field.evolve(kw_only=True) if needs_keyword else field)
+        if not is_required:
+            follows_default = True
+    return transformed
 
 
 def _declare_timers(mixin: type) -> None:
@@ -196,10 +205,14 @@ def _key_type(cls: type) -> type | None:
     """Return the type of a class's keys, or None for a generic base whose subclasses name the
     type."""
     if not Definitions.rules.keys_follow_parameters:
-        bases = (base for each in cls.__mro__ for base in vars(each).get("__orig_bases__", ()))
-        firsts = (get_args(base)[0] for base in bases if isinstance(get_origin(base), ActorClass))
-        if first := next((first for first in firsts if isinstance(first, type)), None):
-            return first
+        # Older rules take the first type argument of a generic actor base for the key, even if
+        # that base passes another argument on to `Actor[...]`.
+        bases = (base for owner in cls.__mro__ for base in vars(owner).get("__orig_bases__", ()))
+        actor_bases = (base for base in bases if isinstance(get_origin(base), ActorClass))
+        first_arguments = (get_args(base)[0] for base in actor_bases)
+        first_class = next((hint for hint in first_arguments if isinstance(hint, type)), None)
+        if first_class:
+            return first_class
     key = _key_hint(cls)
     key = without_alias(key.__default__ if has_default(key) else key)
     return key if isinstance(key, type) else None
@@ -215,7 +228,8 @@ def _key_hint(written: Any) -> Any:
         if isinstance(key, TypeVar) and isinstance(get_origin(base) or base, ActorClass):
             key = _key_hint(base)
     # If the key is one of the class's own parameters, substitute the argument given for it.
-    return dict(zip(cls.__parameters__, get_args(written), strict=False)).get(key, key)
+    arguments = dict(zip(cls.__parameters__, get_args(written), strict=False))
+    return arguments.get(key, key)
 
 
 def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Method]:
@@ -232,15 +246,18 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
             functions[name] = function_of(value)
-            if isinstance(mark := getattr(functions[name], "__leftfold__", None), Mark):
-                if name in marks and marks[name].allow and not (mark.allow or mark.internal):
-                    refuse(
-                        f"{base.__name__}.{name} overrides a method that has `allow=`, and its "
-                        "decorator has none: repeat the option, or remove the decorator to inherit it"
-                    )
-                # An explicit id belongs to the base's message, so an inherited mark loses it.
-                marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
-                marks_by_base.setdefault(name, {})[base] = mark
+            mark = getattr(functions[name], "__leftfold__", None)
+            if not isinstance(mark, Mark):
+                continue
+            overrides_guarded = name in marks and marks[name].allow
+            if overrides_guarded and not mark.allow and not mark.internal:
+                refuse(
+                    f"{base.__name__}.{name} overrides a method that has `allow=`, and its "
+                    "decorator has none: repeat the option, or remove the decorator to inherit it"
+                )
+            # An explicit id belongs to the base's message, so an inherited mark loses it.
+            marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
+            marks_by_base.setdefault(name, {})[base] = mark
     for name, mark in marks.items():
         _check_no_restriction_is_hidden(cls, name, marks_by_base[name])
         function = functions[name]
@@ -249,6 +266,8 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
         # function. Its message class exists only now.
         if isinstance(posted, FunctionType):
             mark = attrs.evolve(mark, message=message_class(getattr(cls, posted.__name__, posted)))
+        # A mistake in one method must not hide those in the others. A *plain* method takes ordinary
+        # arguments instead of a message. For a query, `is_plain` is None and the signature decides.
         with going_on(at=function):
             if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
                 method: Any = make_method(cls, name, function, mark, names, key)
@@ -268,8 +287,8 @@ def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark
 
     `marks` has the method's decorator in each base, with the nearest base last.
     """
-    # Inherited copies share their mark, so the first base with a mark is the one that wrote it.
-    # `overrider` is the last base to bring a mark of its own.
+    # Inherited copies share their mark, so the farthest base with a mark is the one that wrote it.
+    # In the example, `nearest` is A, and `overrider`, the nearest base that wrote a mark, is B.
     origins: dict[int, type] = {}
     for base, mark in marks.items():
         origins.setdefault(id(mark), base)
@@ -295,11 +314,13 @@ def _may_admit_more(mark: Mark, other: Mark) -> bool:
 def _takes_message(function: FunctionType) -> bool:
     """Return whether a query takes a message class, as in `(self, query: SomeCommand)`, and not
     ordinary arguments."""
-    # `second` holds the name of the parameter after `self`, or is empty.
-    second = function.__code__.co_varnames[1 : function.__code__.co_argcount][:1]
-    parameter = signature_of(function).parameters.get("".join(second))
+    code = function.__code__
+    second_name = code.co_varnames[1] if code.co_argcount > 1 else ""  # The one after `self`.
+    parameter = signature_of(function).parameters.get(second_name)
     hint = parameter and parameter.annotation
-    hint = function.__globals__.get(hint) if isinstance(hint, str) else hint
+    if isinstance(hint, str):
+        hint = function.__globals__.get(hint)
+    # A request derives from `Command[Reply]`, and so has `__orig_bases__`.
     return isinstance(hint, type) and is_message(hint) and hasattr(hint, "__orig_bases__")
 
 

@@ -36,8 +36,10 @@ def declare_constants(cls: Any) -> None:
     for owner, name in _candidates(cls):
         path = f"{cls.__module__}.{cls.__qualname__}.{name}"
         is_constant = Definitions.constants.get(path)
-        findings[path] = not _is_assigned(cls, name) if is_constant is None else is_constant
-        if findings[path]:
+        if is_constant is None:  # The log has no finding for it.
+            is_constant = not _is_assigned(cls, name)
+        findings[path] = is_constant
+        if is_constant:
             replace_annotation(owner, name, ClassVar[Any])
             owner.__constants__ = (*owner.__dict__.get("__constants__", ()), name)
     if findings:
@@ -69,6 +71,7 @@ def _candidates(cls: type) -> Iterator[tuple[Any, str]]:
 def _looks_constant(name: str, hint: object, value: object) -> bool:
     """Return whether an annotated attribute with this value is written like a constant. An empty
     container is not, since it is meant to be filled."""
+    # `dataclasses.field(...)` and `attrs.field(...)` always declare a field.
     if isinstance(value, dataclasses.Field) or type(value).__module__.startswith("attr"):
         return False
     # A single letter, such as the coordinate `X`, does not count.
@@ -88,6 +91,7 @@ def _is_final(hint: object) -> bool:
 
 def _is_assigned(cls: type, name: str) -> bool:
     """Return whether the app's code assigns this attribute of the class."""
+    # Python lists in `__static_attributes__` the names that a class assigns through `self`.
     if any(name in vars(base).get("__static_attributes__", ()) for base in cls.__mro__):
         return True
     family = {base.__name__ for base in cls.__mro__ if not is_library(base, packages_of([cls]))}
@@ -103,13 +107,17 @@ def _modules_around(cls: type) -> list[ModuleType]:
     """Return the modules of a class and its bases, and the app's modules that they have imported so
     far."""
     packages = packages_of([cls])
-    homes = [sys.modules[each.__module__] for each in cls.__mro__ if each.__module__ in sys.modules]
-    homes = [each for each in homes if not is_library(each, packages)]
+    loaded = [
+        sys.modules[base.__module__] for base in cls.__mro__ if base.__module__ in sys.modules
+    ]
+    homes = [module for module in loaded if not is_library(module, packages)]
     values = [value for home in homes for value in vars(home).values()]
-    functions = (each for each in values if type(each) is FunctionType)
-    values += [sys.modules.get(each.__module__) for each in functions]
-    modules = (each for each in values if type(each) is ModuleType)
-    return [each for each in dict.fromkeys((*homes, *modules)) if not is_library(each, packages)]
+    # `from module import function` leaves only the function among the globals.
+    functions = [value for value in values if type(value) is FunctionType]
+    values += [sys.modules.get(function.__module__) for function in functions]
+    imported = (value for value in values if type(value) is ModuleType)
+    modules = dict.fromkeys((*homes, *imported))
+    return [module for module in modules if not is_library(module, packages)]
 
 
 def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
@@ -139,6 +147,7 @@ def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
 
 
 def _base_names(statement: ast.ClassDef) -> Iterator[str]:
+    """Yield the bare name of each base, such as `Base` for `module.Base[int]`."""
     for base in statement.bases:
         yield ast.unparse(base).partition("[")[0].rpartition(".")[2]
 
@@ -152,6 +161,7 @@ def _functions_in(node: ast.AST, owner: str = "") -> Iterator[tuple[ast.Function
 
 
 def _variables_of(function: ast.FunctionDef) -> set[str]:
+    """Return the names of a function's local variables and parameters, except for `cls`."""
     nodes = [*ast.walk(function)]
-    names = {each.id for each in nodes if type(each) is ast.Name and type(each.ctx) is ast.Store}
-    return (names | {each.arg for each in nodes if type(each) is ast.arg}) - {"cls"}
+    names = {node.id for node in nodes if type(node) is ast.Name and type(node.ctx) is ast.Store}
+    return (names | {node.arg for node in nodes if type(node) is ast.arg}) - {"cls"}

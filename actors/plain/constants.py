@@ -53,23 +53,26 @@ class Constants:
                 id(value): value for value in self._holders_in(level) if id(value) not in seen
             }
             seen.update(entered)
-            records = {*filter(is_record, {*map(type, entered.values())})}
-            yield from (value for value in entered.values() if type(value) in records)
+            classes = {*map(type, entered.values())}
+            record_classes = {*filter(is_record, classes)}
+            yield from (value for value in entered.values() if type(value) in record_classes)
             # The collector does not track a scalar, or a tuple of scalars.
             level = [*filter(gc.is_tracked, gc.get_referents(*entered.values()))]
 
     def _holders_in(self, values: list[object]) -> Iterator[object]:
         """Yield the values that the search enters: containers, and the app's own objects, classes
         and modules. For a function, yield its module and its closure."""
+        # Drop opaque objects, such as proxies, which cannot be inspected safely. One value is
+        # tested for each class. Classes go by address, since hashing one could run its code.
         samples = dict(zip(map(id, map(type, values)), values, strict=True))
         if opaque := {address for address, value in samples.items() if is_opaque(value)}:
             values = [value for value in values if id(type(value)) not in opaque]
         classes = {*map(type, values)}
-        data = {cls for cls in classes if cls in HOLDERS or self._is_own(cls)}
-        code = {cls for cls in classes if cls in CODE or issubclass(cls, type)}
+        data_classes = {cls for cls in classes if cls in HOLDERS or self._is_own(cls)}
+        code_classes = {cls for cls in classes if cls in CODE or issubclass(cls, type)}
         for value in values:
-            if type(value) not in code:
-                if type(value) in data:
+            if type(value) not in code_classes:
+                if type(value) in data_classes:
                     yield value
             elif is_opaque(value) or not self._is_own(value):
                 continue
@@ -79,6 +82,7 @@ class Constants:
                 yield value
 
     def _is_own(self, thing: object) -> bool:
+        """Return whether a module, a class or a function is the app's, and not a library's."""
         module = thing if type(thing) is ModuleType else getattr(thing, "__module__", None)
         if module not in self._own_modules:
             self._own_modules[module] = not is_library(thing, self._packages)

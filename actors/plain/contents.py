@@ -62,6 +62,7 @@ class Contents:
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(_with_inverses(functions))
         self.names = names_of([cls for cls, _ in self.actors])
+        """The classes and other objects that the app's modules define, by name."""
         self.shared_events: dict[type, SharedEvents] = {}
         """For each plain actor class, the events that it may or may not emit without naming them
         (shared_events.py)."""
@@ -74,27 +75,18 @@ class Contents:
         _check_names_differ({cls: message_names(cls) for cls in self.messages})
         # Each class claims an id for its names (protocol/assigned_ids.py). A claim has the names,
         # the id that the class declares if any, whether it is an actor, and its name for errors.
-        self.claims = [
-            *(
-                Claim(
-                    tuple(ACTOR + name for name in declared.names),
-                    declared.id,
-                    True,
-                    cls.__qualname__,
-                )
-                for cls, declared in self.actors
-            ),
-            *(
-                Claim(message_names(cls), message_id(cls), False, cls.__qualname__)
-                for cls in self.messages
-            ),
-        ]
+        self.claims: list[Claim] = []
+        for cls, declared in self.actors:
+            names = tuple(ACTOR + name for name in declared.names)
+            self.claims.append(Claim(names, declared.id, True, cls.__qualname__))
+        for cls in self.messages:
+            self.claims.append(Claim(message_names(cls), message_id(cls), False, cls.__qualname__))
 
     def _share_events(self, listed_for_web: tuple[type, ...]) -> None:
         """Decide which of the app's events each plain actor may emit, and complete its declaration
         with them. Only a plain actor's declaration has `names`."""
-        taken = [cls for _, declared in self.actors for cls, _ in _messages(declared)]
-        events = [*dict.fromkeys(filter(is_event, taken)), *defined_events(self.names, taken)]
+        messages = [cls for _, declared in self.actors for cls, _ in _messages(declared)]
+        events = [*dict.fromkeys(filter(is_event, messages)), *defined_events(self.names, messages)]
         for position, (cls, declared) in enumerate(self.actors):
             if declared.names:
                 listed = declaration(cls).emits
@@ -124,7 +116,9 @@ def _check_names_differ(names_by_class: dict[type, tuple[str, ...]]) -> None:
     them too, but could not name the modules."""
     owners: dict[str, type] = {}
     for cls, names in names_by_class.items():
-        other = owners.setdefault(names[0], cls) if names else cls
+        if not names:
+            continue
+        other = owners.setdefault(names[0], cls)
         if other.__module__ != cls.__module__:
             raise DefinitionError(
                 f"{other.__module__}.{other.__qualname__} and {cls.__module__}.{cls.__qualname__} "
@@ -142,6 +136,7 @@ def _with_inverses(functions: list[Any]) -> list[Any]:
 
 
 def _is_function(thing: object) -> bool:
+    """Return whether `thing` is a command or a query that is defined outside of any class."""
     return type(thing) is _native.Method and vars(thing.message)["__is_keyless__"]
 
 
@@ -154,7 +149,7 @@ def complete_declaration(cls: type) -> Declaration:
     """Return an actor class's declaration. For a plain actor, add the events and effects that its
     code names."""
     declared = declaration(cls)
-    if not declared.names:
+    if not declared.names:  # It is an `@actor` class, which lists everything itself.
         return declared
     if declared.key is object:
         raise DefinitionError(
@@ -178,20 +173,21 @@ def possible_events(cls: type, declared: Declaration) -> tuple[type, ...]:
 def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
     """Add to a declaration the events and effects that the code of `roots` names. An effect without
     an @on_result method gets one that ignores its result."""
-    for method in declared.methods if Definitions.are_checked else ():
-        check_messages_are_sent(method.function, method.name)
+    if Definitions.are_checked:
+        for method in declared.methods:
+            check_messages_are_sent(method.function, method.name)
     named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
     events = filter(is_event, named)
-    awaited = {method.message for method in declared.methods}
-    ignored = (
+    handled = {method.message for method in declared.methods}
+    ignoring_methods = (
         Method("on_result", True, cls, ignore_result, False, cls.__qualname__)
         for cls in named
-        if is_effect(cls) and cls not in awaited
+        if is_effect(cls) and cls not in handled
     )
     return evolve(
         declared,
         emits=tuple(dict.fromkeys((*declared.emits, *events))),
-        methods=(*declared.methods, *ignored),
+        methods=(*declared.methods, *ignoring_methods),
     )
 
 

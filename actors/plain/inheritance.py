@@ -22,7 +22,8 @@ def is_mixin(base: type) -> bool:
     """Return whether this base of an actor class is a mixin: an ordinary class, without
     `__slots__`."""
     is_actor = _native.ActorBase in base.__mro__
-    return not is_actor and base.__dictoffset__ != 0 and "__slots__" not in vars(base)
+    has_instance_dict = base.__dictoffset__ != 0
+    return not is_actor and has_instance_dict and "__slots__" not in vars(base)
 
 
 def check_bases(name: str, bases: tuple[type, ...]) -> None:
@@ -46,7 +47,7 @@ def check_bases(name: str, bases: tuple[type, ...]) -> None:
                 "remove `__dict__` from that class's `__slots__`"
             )
     # Python cannot combine two unrelated bases that both have slots.
-    holders = [holder for holder in map(_last_with_slots, bases) if holder]
+    holders = [holder for holder in map(_nearest_with_slots, bases) if holder]
     for first, second in ((a, b) for a in holders for b in holders):
         if first not in second.__mro__ and second not in first.__mro__:
             raise DefinitionError(
@@ -55,7 +56,7 @@ def check_bases(name: str, bases: tuple[type, ...]) -> None:
             )
 
 
-def _last_with_slots(cls: type) -> type | None:
+def _nearest_with_slots(cls: type) -> type | None:
     """Return the nearest actor class among `cls` and its bases that has slots of its own."""
     actors = (base for base in cls.__mro__ if _native.ActorBase in base.__mro__)
     return next((base for base in actors if vars(base).get("__slots__")), None)
@@ -109,10 +110,11 @@ def keep_state_in_slots(cls: Any) -> None:
         if is_mixin(owners[0]):
             setattr(cls, name, next(vars(base)[name] for base in owners if not is_mixin(base)))
     inherited = cls.__setattr__
-    if hasattr(inherited, "__refuses__"):
+    if hasattr(inherited, "__refuses__"):  # A base has this `set_attribute` already.
         return
 
     def set_attribute(self: Any, name: str, value: object) -> None:
+        # Only a slot or a property takes the value. Anything else would go into the `__dict__`.
         if not hasattr(getattr(self.__class__, name, None), "__set__"):
             raise AttributeError(f"{self.__class__.__qualname__}.{name} is not a field: declare it")
         inherited(self, name, value)

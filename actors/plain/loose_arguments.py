@@ -32,11 +32,15 @@ def constructor_for(parameters: list[Parameter]) -> Callable[..., None] | None:
     signature = Signature(parameters)
 
     def __init__(self: Any, /, *arguments: object, **named: object) -> None:
-        fields = named if rest in named else signature.bind(*arguments, **named).arguments
+        # A caller may pass `*args` already packed, by its name, as in `songs=("a", "b")`. The
+        # signature would refuse that, so the arguments then go to attrs as they are.
+        is_packed = rest in named
+        fields = named if is_packed else signature.bind(*arguments, **named).arguments
         for name in iterables & fields.keys():
             if isinstance(fields[name], Iterable):
                 fields[name] = list(cast(Iterable[object], fields[name]))
-        self.__attrs_init__(*arguments if rest in named else (), **fields)
+        positional = arguments if is_packed else ()
+        self.__attrs_init__(*positional, **fields)
 
     return __init__
 

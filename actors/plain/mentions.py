@@ -132,7 +132,7 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
     elif isinstance(thing, type):
         for base in thing.__mro__:
             members = dict[str, object]() if is_library(base, packages) else vars(base)
-            yield from (members[name] for name in members if _is_code(name))
+            yield from (members[name] for name in members if _is_followed(name))
     elif type(thing) in TABLES:  # Such as a table of event classes.
         table: Any = thing
         yield from _code_among(table.values() if type(thing) in MAPPINGS else table)
@@ -145,11 +145,15 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
 def _code_among(values: Collection[object]) -> Iterator[object]:
     """Yield the classes and functions in a table. A table may have a million rows, so one value of
     each class decides whether the other values of that class need a look."""
+    # Classes go by address, since hashing one could run a library's code.
     samples = dict(zip(map(id, map(type, values)), values, strict=True))
-    wanted = {address for address, sample in samples.items() if _may_be_code(sample)}
-    candidates = [value for value in values if id(type(value)) in wanted] if wanted else []
-    entries = filterfalse(_is_dead_end, candidates)
-    yield from (value for value in entries if isinstance(value, type | FunctionType))
+    wanted_classes = {address for address, sample in samples.items() if _may_be_code(sample)}
+    if not wanted_classes:
+        return
+    candidates = [value for value in values if id(type(value)) in wanted_classes]
+    # Drop dead ends first, since `isinstance` may raise on an opaque object or a placeholder.
+    inspectable = filterfalse(_is_dead_end, candidates)
+    yield from (value for value in inspectable if isinstance(value, type | FunctionType))
 
 
 def _may_be_code(value: object) -> bool:
@@ -160,7 +164,7 @@ def _may_be_code(value: object) -> bool:
     return is_opaque(value) or value.__class__ is not cls
 
 
-def _is_code(member: str) -> bool:
+def _is_followed(member: str) -> bool:
     """Return whether the search follows the class member with this name.
 
     From Python 3.14 on, a class keeps its annotations in a function `__annotate__`. Before the rule
@@ -170,7 +174,10 @@ def _is_code(member: str) -> bool:
     """
     if not member.startswith("__annotate"):
         return True
-    return not Definitions.rules.annotations_name_no_events and (Definitions.python or 0) >= 14
+    if Definitions.rules.annotations_name_no_events:
+        return False
+    minor_version = Definitions.python or 0
+    return minor_version >= 14
 
 
 def values_named_by(function: FunctionType) -> Iterator[object]:
@@ -180,7 +187,8 @@ def values_named_by(function: FunctionType) -> Iterator[object]:
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # The cell is still empty.
             values.append(cell.cell_contents)
-    # For each module, the loop appends the attributes that `module.name` may refer to.
+    # For each module, the loop appends the attributes that `module.name` may refer to. It then
+    # visits those too, and so follows `package.module.name`.
     for value in values:
         if not is_opaque(value) and isinstance(value, ModuleType):
             inside = values_named(vars(value), names, function.__qualname__)

@@ -17,16 +17,20 @@ enum { ARGUMENTS_MAX = 64, LINES_NOTED_MAX = 1000 };
 struct method {
     PyObject_HEAD
     PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
-    /* the function; its message class; the function that binds it to an actor; its __dict__ */
-    PyObject *function, *message, *bind, *attributes;
-    int is_query, lines_noted;
+    PyObject *function;
+    PyObject *message;    /* the class of its messages */
+    PyObject *bind;       /* `types.MethodType`, which binds it to an actor */
+    PyObject *attributes; /* its __dict__ */
+    int is_query;
+    int lines_noted; /* for how many messages `build_message` has found the line */
 };
 
 /* Raise, and return 0, if the actor has been removed from the state: a command on it would succeed, and its writes
  * would be lost. An actor that has deleted itself may still finish its running command. */
 static int check_in_state(struct transaction *transaction, struct actors *actors, PyObject *instance)
 {
-    if (!items_of(actors->instances)->keeps_positions && !transaction->has_rolled_back) /* no actor has been removed */
+    /* Only a deletion or a rollback removes an actor, and after a deletion the table `keeps_positions`. */
+    if (!items_of(actors->instances)->keeps_positions && !transaction->has_rolled_back)
         return 1;
     PyObject *key = ((struct keyed_actor *)instance)->key;
     if (table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == instance ||
@@ -44,10 +48,12 @@ static PyObject *build_message(struct method *self, PyObject *const *arguments, 
     PyObject *new_message = PyObject_Vectorcall(self->message, arguments, count, names);
     struct transaction *transaction = new_message && active_log ? active_transaction() : NULL;
     if (transaction && transaction->fails_lost_calls) {
-        int is_busy = self->lines_noted == LINES_NOTED_MAX;
-        self->lines_noted += !is_busy;
+        int is_among_first = self->lines_noted != LINES_NOTED_MAX;
+        if (is_among_first)
+            self->lines_noted++;
         transaction->has_just_called = 0;
-        note_built(transaction, new_message, !is_busy || transaction->timers.is_witnessed);
+        int notes_line = is_among_first || transaction->timers.is_witnessed; /* a migration is witnessed */
+        note_built(transaction, new_message, notes_line);
     }
     return new_message;
 }
@@ -101,7 +107,9 @@ static PyObject *method_new(PyTypeObject *type, PyObject *arguments, PyObject *n
     (void)names;
     PyObject *function, *message, *bind;
     int is_query;
-    struct method *self = PyArg_ParseTuple(arguments, "OOpO", &function, &message, &is_query, &bind) ? new_instance(type) : NULL;
+    if (!PyArg_ParseTuple(arguments, "OOpO", &function, &message, &is_query, &bind))
+        return NULL;
+    struct method *self = new_instance(type);
     if (self) {
         self->call = call_method;
         self->function = Py_NewRef(function);
@@ -173,18 +181,21 @@ PyType_Spec method_spec = {
 struct unpacking {
     PyObject_HEAD
     PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
-    PyObject *owned;                           /* everything below points into this */
+    PyObject *owned;                           /* the arguments of `new_unpacking`, which keep everything below alive */
     PyObject *function, *keywords, *box_reply; /* keywords: the names of the last arguments, or NULL */
     PyTypeObject *message, *box;               /* box: the class whose one field carries the reply, or NULL */
     struct message_class *box_class;
-    size_t box_offset, count, offsets[ARGUMENTS_MAX];
+    size_t box_offset;                    /* where a box stores its one field */
+    size_t count, offsets[ARGUMENTS_MAX]; /* how many fields the message has, and where it stores each */
     unsigned int holds;           /* the replies that need no check, as bits that `kind_of` returns */
     const struct shape *declared; /* of the box's field; NULL if only `box_reply` can check it */
     int takes_actor, takes_context;
 };
 
 /* Call the method with a message's fields as its arguments, and box its reply. `passed` is (actor, message,
- * context). */
+ * context).
+ *
+ * A reply that is plainly of the declared type is boxed here. Any other goes to `box_reply`, which checks it in Python. */
 PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_count, PyObject *names)
 {
     const struct unpacking *unpacking = (struct unpacking *)self;
@@ -192,13 +203,18 @@ PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_
         return PyErr_Format(PyExc_TypeError, "it takes an actor, its message and a context");
     PyObject *arguments[ARGUMENTS_MAX + 1];
     size_t total = 0;
-    if (unpacking->takes_actor || unpacking->takes_context)
-        arguments[total++] = passed[unpacking->takes_actor ? 0 : 2];
-    for (size_t at = 0; at < unpacking->count; at++)
-        if (!(arguments[total++] = *(PyObject **)((char *)passed[1] + unpacking->offsets[at])))
+    if (unpacking->takes_actor)
+        arguments[total++] = passed[0];
+    else if (unpacking->takes_context)
+        arguments[total++] = passed[2];
+    for (size_t at = 0; at < unpacking->count; at++) {
+        PyObject *field = *(PyObject **)((char *)passed[1] + unpacking->offsets[at]);
+        if (!field)
             return PyErr_Format(PyExc_TypeError, "the message lacks a field");
-    total -= unpacking->keywords ? (size_t)Py_SIZE(unpacking->keywords) : 0;
-    PyObject *new_reply = PyObject_Vectorcall(unpacking->function, arguments, total, unpacking->keywords);
+        arguments[total++] = field;
+    }
+    size_t positional_count = total - (unpacking->keywords ? (size_t)Py_SIZE(unpacking->keywords) : 0);
+    PyObject *new_reply = PyObject_Vectorcall(unpacking->function, arguments, positional_count, unpacking->keywords);
     if (!new_reply || !unpacking->box)
         return new_reply;
     int is_plain = kind_of(new_reply) & unpacking->holds;
@@ -266,15 +282,20 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
         return PyErr_Format(PyExc_ValueError, "too many arguments");
     for (; unpacking.count < (size_t)Py_SIZE(names); unpacking.count++) {
         const char *name = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(names, (Py_ssize_t)unpacking.count), NULL);
-        if (!name || !(unpacking.offsets[unpacking.count] = slot_offset(unpacking.message, name)))
+        size_t offset = name ? slot_offset(unpacking.message, name) : 0;
+        if (!offset)
             return NULL;
+        unpacking.offsets[unpacking.count] = offset;
     }
     if (!Py_SIZE(unpacking.keywords))
         unpacking.keywords = NULL;
-    if (PyType_Check(box) && !(unpacking.box_offset = slot_offset(unpacking.box = (PyTypeObject *)box, "value")))
-        return NULL;
-    if (unpacking.box)
+    if (PyType_Check(box)) {
+        unpacking.box = (PyTypeObject *)box;
+        unpacking.box_offset = slot_offset(unpacking.box, "value");
+        if (!unpacking.box_offset)
+            return NULL;
         unpacking.box_class = message_class_of(unpacking.box);
+    }
     if (unpacking.box && shape != Py_None) {
         if (Py_TYPE(shape) != shape_type || ((struct shape *)shape)->count != 1)
             return PyErr_Format(PyExc_TypeError, "a box needs its shape");
@@ -282,7 +303,7 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
     }
     struct unpacking *self = new_instance(unpacking_type);
     if (self) {
-        unpacking.ob_base = self->ob_base;
+        unpacking.ob_base = self->ob_base; /* so that the copy keeps the new object's header */
         *self = unpacking;
         Py_INCREF(self->owned);
     }
@@ -306,6 +327,6 @@ int add_method_functions(PyObject *module)
          "function as a handler."},
         {NULL, NULL, 0, NULL},
     };
-    return (unpacking_type = (PyTypeObject *)PyType_FromSpec(&unpacking_spec)) && PyModule_AddFunctions(module, functions) == 0 &&
-           PyModule_AddIntMacro(module, ARGUMENTS_MAX) == 0;
+    unpacking_type = (PyTypeObject *)PyType_FromSpec(&unpacking_spec);
+    return unpacking_type && PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, ARGUMENTS_MAX) == 0;
 }

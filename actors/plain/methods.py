@@ -170,10 +170,10 @@ def command(
     mark = Mark(
         "handler",
         internal,
-        True,
-        web,
-        former_names(was),
-        id,
+        is_plain=True,
+        web=web,
+        was=former_names(was),
+        id=id,
         creates=creates,
         allow=allow,
         frees=frees,
@@ -224,9 +224,10 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     The options work as in `@command`. In an `@actor` class, the method takes `(self, query)` or
     `(self, query, context)`, where `query` is annotated with a message class.
     """
-    return _decorator(
-        method, Mark("query", internal, None, web, former_names(was), id, allow=allow)
+    mark = Mark(
+        "query", internal, is_plain=None, web=web, was=former_names(was), id=id, allow=allow
     )
+    return _decorator(method, mark)
 
 
 @overload
@@ -257,11 +258,16 @@ def timer(
     The method returns None, and clients cannot call it. Give a method that deletes state
     `frees=True`: its timers then overtake those that wait because memory is full.
     """
-    mark = Mark("on_timer", False, True, False, former_names(was), id, frees=frees)
+    mark = Mark(
+        "on_timer", internal=False, is_plain=True, was=former_names(was), id=id, frees=frees
+    )
     return _decorator(method, mark)
 
 
 def _decorator(function: Any, mark: Mark) -> Any:
+    """Note `mark` on a function. If `function` is None, as for `@command(...)` with options, return
+    the decorator that does so."""
+
     def decorate(function: Any) -> Any:
         if not inspect.isfunction(function):
             raise DefinitionError(f"{function!r} must be a plain function")
@@ -276,9 +282,9 @@ def _decorator(function: Any, mark: Mark) -> Any:
         # A method is returned as it is, since its class does not exist yet (actor_class.py).
         scope = function.__qualname__.rpartition(".")[0]
         in_class = bool(scope) and not scope.endswith("<locals>")
-        if in_class or function.__code__.co_varnames[: function.__code__.co_argcount][:1] == (
-            "self",
-        ):
+        code = function.__code__
+        takes_self = code.co_argcount > 0 and code.co_varnames[0] == "self"
+        if in_class or takes_self:
             return function
         if mark.kind == "on_timer":
             raise DefinitionError(f"{function.__name__}: a @timer is a method of an actor")
@@ -312,10 +318,10 @@ def make_method(
     The message's names are all combinations of the class's names and the method's, so that the log
     finds its id after either has been renamed.
     """
-    names = [f"{owner}.{method_name}" for owner in owners for method_name in (name, *mark.was)] or [
-        name,
-        *mark.was,
-    ]
+    method_names = [name, *mark.was]
+    names = [f"{owner}.{method_name}" for owner in owners for method_name in method_names]
+    if not names:  # A function has no owners.
+        names = method_names
     where = names[0]
     check_plain_function(function, where)
     signature = signature_of(function)
@@ -323,35 +329,17 @@ def make_method(
     if cls is not None and not parameters:
         raise DefinitionError(f"{where} must take self")
     takes_context = cls is None and bool(parameters) and _is_context(parameters[0].annotation)
-    # The first parameter is no field if it is `self` or the context.
-    parameters = parameters[cls is not None or takes_context :]
-    body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
-    # A missing annotation is refused below. `int` stands in for it, so that the other parameters
-    # are still checked.
-    body["__annotations__"] = {
-        each.name: int if each.annotation is each.empty else field_hint(each) for each in parameters
-    }
-    if constructor := constructor_for(parameters):
-        body["__init__"] = constructor
-    if generic := type_parameters(function):
-        body["__type_params__"] = tuple(generic.values())  # Quoted annotations may name them.
-    for parameter in parameters:
-        _check_parameter(parameter, where, len(parameters))
-        default = attrs.NOTHING if parameter.default is parameter.empty else parameter.default
-        default = () if parameter.kind is parameter.VAR_POSITIONAL else default
-        body[parameter.name] = attrs.field(
-            default=default, kw_only=parameter.kind is parameter.KEYWORD_ONLY
-        )
+    if cls is not None or takes_context:
+        parameters = parameters[1:]  # Neither `self` nor the context is a field.
+    body = _message_body(function, parameters, where)
     message: Any = make_message(
         type(where, (Command,), body), mark.id, tuple(names), is_implicit=True
     )
     returns = signature.return_annotation
     message.__returns__ = None if returns is signature.empty else returns
-    message.__web__, message.__is_query__, message.__is_keyless__ = (
-        mark.web,
-        mark.kind == "query",
-        cls is None,
-    )
+    message.__web__ = mark.web
+    message.__is_query__ = mark.kind == "query"
+    message.__is_keyless__ = cls is None
     message.__method__ = cls, name
     message.__bool__ = truth_of_message
     if key is not None:
@@ -367,21 +355,50 @@ def make_method(
     update_wrapper(method, function, updated=())
     method.__isabstractmethod__ = getattr(function, "__isabstractmethod__", False)
     make_picklable(method, cls, name)
-    guard = guard_of(mark.allow, where, cls and (key or str), internal=bool(mark.internal))
+    # A function has no key. For a class whose key type is not known yet, assume str.
+    guarded_key = None if cls is None else key or str
+    guard = guard_of(mark.allow, where, guarded_key, internal=bool(mark.internal))
     method.declared = Method(
-        mark.kind,
-        bool(mark.internal),
-        message,
-        function,
-        takes_context,
-        where,
-        as_handler,
-        bool(mark.creates),
-        guard,
-        bool(mark.frees),
-        bool(mark.leaves),
+        kind=mark.kind,
+        internal=bool(mark.internal),
+        message=message,
+        function=function,
+        takes_context=takes_context,
+        name=where,
+        as_handler=as_handler,
+        creates=bool(mark.creates),
+        guard=guard,
+        frees=bool(mark.frees),
+        leaves=bool(mark.leaves),
     )
     return method
+
+
+def _message_body(
+    function: FunctionType, parameters: list[inspect.Parameter], where: str
+) -> dict[str, Any]:
+    """Return the namespace of a method's message class, with a field for each of these parameters.
+    `where` names the method in errors."""
+    body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
+    # A missing annotation is refused below. `int` stands in for it, so that the other parameters
+    # are still checked.
+    body["__annotations__"] = {
+        parameter.name: int if parameter.annotation is parameter.empty else field_hint(parameter)
+        for parameter in parameters
+    }
+    if constructor := constructor_for(parameters):
+        body["__init__"] = constructor
+    if generic := type_parameters(function):
+        body["__type_params__"] = tuple(generic.values())  # Quoted annotations may name them.
+    for parameter in parameters:
+        _check_parameter(parameter, where, len(parameters))
+        default = attrs.NOTHING if parameter.default is parameter.empty else parameter.default
+        if parameter.kind is parameter.VAR_POSITIONAL:
+            default = ()
+        body[parameter.name] = attrs.field(
+            default=default, kw_only=parameter.kind is parameter.KEYWORD_ONLY
+        )
+    return body
 
 
 def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> Callable[..., Any]:
@@ -414,13 +431,14 @@ def _with_constraints(
     # Without constraints, no wrapper is needed. If the types cannot be examined yet, assume that
     # they have some. A type that is invalid has been reported elsewhere.
     with suppress(NameError, AttributeError, ImportError, TypeError):
-        if checker(message, True) is None:
+        if checker(message, with_limits=True) is None:
             return function
     # `skipped` is 1 if the first parameter is `self` or the context, which are no fields.
     skipped = len(signature.parameters) - len(field_names(message))
     names = [*signature.parameters][skipped:]
     parameters = signature.parameters.values()
     is_positional = all(each.kind <= each.POSITIONAL_OR_KEYWORD for each in parameters)
+    # A call with exactly this many positional arguments needs no `bind`. None: every call does.
     positions = len(parameters) if is_positional else None
 
     @wraps(function)
@@ -469,20 +487,25 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
     # which is slow.
     has_own_init = is_handwritten(method.message.__init__)
     box = next(filter(is_boxed, reply_types(method.message)), None)
-    holds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
+    # C checks a reply itself if it can: first by `plain_kinds`, which has a bit for each built-in
+    # type that needs no further check, and then by `shape`, which describes the declared type. A
+    # reply that may hold pydantic models or `Any` has no shape.
+    plain_kinds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
     has_shape = box and not (holds_models(box) or holds_any(box))
     shape = Shapes([box]).classes[box] if box and has_shape else None
+    function = method.function
+    if has_own_init:
+        function = taking_fields(method.function, signature_of(method.function))
+    takes_actor = not vars(method.message)["__is_keyless__"]
     return _native.unpacking(
-        taking_fields(method.function, signature_of(method.function))
-        if has_own_init
-        else method.function,
-        not vars(method.message)["__is_keyless__"],
+        function,
+        takes_actor,
         method.takes_context,
         method.message,
         tuple(field.name for field in fields),
         keywords,
         box,
-        holds,
+        plain_kinds,
         box and _boxing(method.message, box, shape.check if shape else refuse_unreadable),
         shape,
     )

@@ -14,7 +14,7 @@ from ..schema.routes import Route
 def migrations_among(routes: Iterable[Route]) -> dict[str, Route]:
     """Return the migrations among these routes by name, in the order in which they run. Raise
     DefinitionError if `after=` forms a cycle."""
-    found = {each.method.name: each for each in routes if "__migration__" in vars(each.message)}
+    found = {route.method.name: route for route in routes if "__migration__" in vars(route.message)}
     return {name: found[name] for name in predecessors(found)}
 
 
@@ -27,10 +27,13 @@ def predecessors(migrations: Mapping[str, Route]) -> dict[str, set[str]]:
         # This is a depth-first search: a migration is placed once all its predecessors are.
         path = [first]
         while path:
-            named = [current[each] for each in _after(migrations[path[-1]]) if each in current]
+            # A name that is not in `current` belongs to a past migration, which needs no waiting.
+            named = [current[name] for name in _after(migrations[path[-1]]) if name in current]
             unplaced = next((name for name in named if name not in placed), None)
             if unplaced is None:
-                placed[path.pop()] = set(named).union(*(placed[name] for name in named))
+                finished = path.pop()
+                indirect = (placed[name] for name in named)
+                placed[finished] = set(named).union(*indirect)
             elif unplaced in path:
                 cycle = " after ".join([*path[path.index(unplaced) :], unplaced])
                 raise DefinitionError(f"migrations cannot run {cycle}: remove one `after=`")

@@ -37,13 +37,14 @@ class Proxy:
             return key
         if not isinstance(method, _native.Method):
             raise AttributeError(_no_method(cls, name))  # noqa: TRY004 (what `hasattr` expects)
-        build, send = method.message, query if vars(method.message)["__is_query__"] else ask
+        build = method.message
+        send = query if vars(method.message)["__is_query__"] else ask
 
         def call(*arguments: object, **named: object) -> Any:
             __tracebackhide__ = True
             return send(key, build(*arguments, **named))
 
-        vars(self)[name] = call
+        vars(self)[name] = call  # Later reads find it there, without `__getattr__`.
         return call
 
     def __setattr__(self, name: str, value: object) -> None:

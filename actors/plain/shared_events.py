@@ -2,8 +2,9 @@
 events that some other code has built.
 
 The app's events are the events that its own modules define. An actor *names* some of them in its
-code (mentions.py), and *borrows* all others. Whether it may emit an event depends only on
-declarations:
+code (mentions.py), and *borrows* all others. A *guard* is an `allow=`, which says who may receive
+an event. A message is *for pages* if browsers may use it (`web=True`). Whether an actor may emit an
+event depends only on declarations:
 
 - The event's own guard must suit the actor's keys.
 - An event for pages needs a guard, and must say whether pages may learn the actors' keys.
@@ -39,8 +40,8 @@ def defined_events(names: Names, taken: Iterable[type]) -> list[type]:
     """
     taken = set(taken)
     events = [cls for _, cls in sorted(names.classes.items()) if is_event(cls) and cls not in taken]
-    marks = Counter(mark for cls in (*taken, *events) for mark in _marks_of(cls))
-    distinct = (cls for cls in events if all(marks[mark] == 1 for mark in _marks_of(cls)))
+    uses = Counter(label for cls in (*taken, *events) for label in _labels_of(cls))
+    distinct = (cls for cls in events if all(uses[label] == 1 for label in _labels_of(cls)))
     return [*filter(_is_complete, distinct)]
 
 
@@ -54,7 +55,7 @@ def _is_complete(event: type) -> bool:
     return True
 
 
-def _marks_of(message: type) -> set[str | int | None]:
+def _labels_of(message: type) -> set[str | int | None]:
     """Return the names and the id that tell a message from others, in a log and for pages."""
     return {*message_names(message), message_id(message), message.__name__} - {None}
 
@@ -77,15 +78,17 @@ class Emitter:
         """Return the events that this class may emit, and a record of which are borrowed and why
         the others are withheld."""
         named = self.declared.emits
-        objections = {each: self._objection(each) for each in named if each not in self.listed}
-        kept = (each for each in named if not objections.get(each))
+        objections = {event: self._objection(event) for event in named if event not in self.listed}
+        kept = (event for event in named if not objections.get(event))
         messages = (*kept, *(method.message for method in self.declared.methods))
+        # Pages know the class if one of its methods, or an event that it names and may emit, is
+        # for pages.
         is_exposed = any(map(self._is_for_pages, messages))
-        others = [each for each in events if each not in named]
-        objections |= {each: self._objection_to_borrowing(each, is_exposed) for each in others}
+        borrowed = [event for event in events if event not in named]
+        objections |= {event: self._objection_to_borrowing(event, is_exposed) for event in borrowed}
         withheld = {event: objection for event, objection in objections.items() if objection}
-        emits = tuple(each for each in (*named, *others) if each not in withheld)
-        return emits, SharedEvents(frozenset(others), withheld)
+        emits = tuple(event for event in (*named, *borrowed) if event not in withheld)
+        return emits, SharedEvents(frozenset(borrowed), withheld)
 
     def _is_for_pages(self, message: type) -> bool:
         return bool(vars(message).get("__web__")) or message in self.listed_for_web
@@ -110,6 +113,7 @@ class Emitter:
         if not self._is_for_pages(event):
             return objection
         name, actor = event.__qualname__, self.cls.__qualname__
+        # An event for pages that has no guard of its own can still be emitted with `to=`.
         if objection and not event_guard(event):
             objection = objection_to_unaddressed(self.cls, event)
         if is_exposed:

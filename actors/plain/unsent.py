@@ -58,6 +58,8 @@ def check_messages_are_sent(function: object, where: str) -> None:
 
 
 def _check_code(code: CodeType, names: Mapping[str, Any], where: str) -> None:
+    """Search bytecode, and the code nested in it, for a call that builds a message and whose result
+    is discarded (POP_TOP). `names` has the function's globals."""
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             _check_code(constant, names, where)
@@ -66,18 +68,19 @@ def _check_code(code: CodeType, names: Mapping[str, Any], where: str) -> None:
         return
     # Track what each expression has loaded, by the line and column at which it begins. A call
     # begins where the expression for its function does, so it finds its callee here.
-    named: dict[tuple[int | None, int | None], Any] = {}
-    for step, following in pairwise(dis.get_instructions(code)):
-        if step.positions is None or step.positions.col_offset is None:
+    loaded: dict[tuple[int | None, int | None], Any] = {}
+    for instruction, following in pairwise(dis.get_instructions(code)):
+        if instruction.positions is None or instruction.positions.col_offset is None:
             continue
-        start = step.positions.lineno, step.positions.col_offset
-        if step.opname == "LOAD_GLOBAL" and _may_build_messages(names.get(step.argval)):
-            named[start] = names[step.argval]
-        elif step.opname in ("LOAD_ATTR", "LOAD_METHOD") and start in named:
-            named[start] = getattr(named[start], step.argval, None)
-        elif step.opname in ("CALL", "CALL_KW"):
-            called = named.pop(start, None)
-            if following.opname == "POP_TOP" and (remedy := _remedy(called, step.argval)):
+        start = instruction.positions.lineno, instruction.positions.col_offset
+        opname, operand = instruction.opname, instruction.argval
+        if opname == "LOAD_GLOBAL" and _may_build_messages(names.get(operand)):
+            loaded[start] = names[operand]
+        elif opname in ("LOAD_ATTR", "LOAD_METHOD") and start in loaded:
+            loaded[start] = getattr(loaded[start], operand, None)
+        elif opname in ("CALL", "CALL_KW"):
+            called = loaded.pop(start, None)
+            if following.opname == "POP_TOP" and (remedy := _remedy(called, operand)):
                 raise DefinitionError(
                     f"{where} ({code.co_filename}:{start[0]}): {called!r}(...) builds a message, "
                     f"and nothing sends it; write {remedy}"
@@ -97,6 +100,7 @@ def _remedy(called: Any, arguments_count: int) -> str | None:
     if vars(called.message)["__is_keyless__"]:
         return f"context.ask({called!r}(...))"
     function: FunctionType = vars(called)["declared"].function
-    if arguments_count >= function.__code__.co_argcount - len(function.__defaults__ or ()):
+    required_count = function.__code__.co_argcount - len(function.__defaults__ or ())
+    if arguments_count >= required_count:  # There are enough arguments to include `self`.
         return None
     return repr(called).replace(".", ".at(key).") + "(...)"
