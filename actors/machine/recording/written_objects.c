@@ -9,9 +9,7 @@
 /* If more keys of one object are written, it counts as written anywhere. */
 enum { KEYS_MAX = 1024 };
 
-/* A dict that maps the address of each written object to a list of the written keys, or to None if any part may have
- * been written. It is NULL while nothing is noted. */
-static PyObject *written;
+PyObject *written_objects;
 
 /* The key to note for a change, borrowed. Ellipsis stands for a new key, which the commit may replace with a copy. NULL: the
  * change has no key, or one that may equal the stored key without being it. */
@@ -30,14 +28,14 @@ static int note_write(PyObject *object, PyObject *key)
     PyObject *new_address = PyLong_FromVoidPtr(object), *new_keys = NULL;
     if (!new_address)
         return 0;
-    PyObject *keys = PyDict_GetItem(written, new_address);
+    PyObject *keys = PyDict_GetItem(written_objects, new_address);
     int done;
     if (!key || keys == Py_None || (keys && Py_SIZE(keys) == KEYS_MAX))
-        done = PyDict_SetItem(written, new_address, Py_None) == 0;
+        done = PyDict_SetItem(written_objects, new_address, Py_None) == 0;
     else if (keys)
         done = PyList_Append(keys, key) == 0;
     else
-        done = (new_keys = Py_BuildValue("[O]", key)) && PyDict_SetItem(written, new_address, new_keys) == 0;
+        done = (new_keys = Py_BuildValue("[O]", key)) && PyDict_SetItem(written_objects, new_address, new_keys) == 0;
     Py_XDECREF(new_keys);
     Py_DECREF(new_address);
     return done;
@@ -45,8 +43,6 @@ static int note_write(PyObject *object, PyObject *key)
 
 int note_written_objects(const struct undo_log *log)
 {
-    if (!written)
-        return 1;
     for (const struct change *change = log->changes; change < log->changes + log->count; change++)
         if (change->kind != &field_read && !note_write(change->owner, key_of(change)))
             return 0;
@@ -58,7 +54,7 @@ static PyObject *note_writes_in(PyObject *Py_UNUSED(module), PyObject *dict)
 {
     if (dict != Py_None && !PyDict_CheckExact(dict))
         return PyErr_Format(PyExc_TypeError, "it takes a dict, or None");
-    Py_XSETREF(written, dict == Py_None ? NULL : Py_NewRef(dict));
+    Py_XSETREF(written_objects, dict == Py_None ? NULL : Py_NewRef(dict));
     Py_RETURN_NONE;
 }
 
