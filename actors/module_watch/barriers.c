@@ -154,6 +154,15 @@ static int assigns_own_attribute(const struct module_watch *watch, PyFrameObject
  * - It writes while it serves a read, as in `URL.host`, `hash(VERSION)` or `SORTED[5]`.
  * - A method assigns an attribute of its own object that `was_empty`: missing, or None. That does not count if the app is
  *   assigning one too.
+ *
+ * No observation can replace this test, since these two methods make the same reads and the same write:
+ *
+ *     def pattern(self):                        def claim(self):
+ *         if self._pattern is None:                 if self._token is None:
+ *             self._pattern = compile(...)              self._token = issue(...)
+ *
+ * Undoing both keeps the replicas equal, but `claim` forgets its token. Failing both would refuse one in six of about a
+ * hundred common objects from libraries, such as a version of `packaging`, a `SortedList` and Django's validators.
  */
 static int is_fill(const struct module_watch *watch, PyObject *subject, int was_empty)
 {

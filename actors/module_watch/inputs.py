@@ -14,6 +14,7 @@ depends on a needless yes, which only makes the function run more often. Code th
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
 
 import gc
 import sys
@@ -22,6 +23,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum, IntEnum, ReprEnum, StrEnum
 from functools import cached_property
+from itertools import filterfalse
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -37,11 +39,13 @@ ANY_GLOBAL = frozenset({"globals", "eval", "exec"})
 """The names with which code does the same for its own globals."""
 NEUTRAL: tuple[object, ...] = (ABC, Enum, IntEnum, ReprEnum, StrEnum)
 """The base classes from libraries that call no methods of their subclasses, apart from special ones."""
-CODE = (FunctionType, kinds.CACHE, _native.Method, staticmethod, classmethod, property)
-DEFINITIONS = (type, ModuleType, *CODE)
+WRAPPERS = (kinds.CACHE, _native.Method, staticmethod, classmethod, property)
+DEFINITIONS = (type, ModuleType, FunctionType, *WRAPPERS)
 """The members that count as fixed even if their whole module or class is listed. Otherwise no cached
 function of such a module could call another function and keep its results."""
 ANSWERS_MAX = 4096
+ARGUMENT_PARTS_MAX = 4096
+"""An argument may lead to all the objects of an actor, which no call should have to visit."""
 
 
 class Inputs:
@@ -65,7 +69,12 @@ class Inputs:
     def may_be_listed(self, cache: Any, arguments: object, named: object) -> bool:
         """Tell whether a call of a cached function or property may read a listed object."""
         function = cache.func if isinstance(cache, cached_property) else cache.__wrapped__
-        starts = [function, *self._starts_in([arguments, named])]
+        starts: list[object] = [function]
+        if named or type(arguments) is not tuple or any(map(gc.is_tracked, arguments)):
+            of_arguments = self._starts_in([arguments, named])
+            if of_arguments is None:
+                return True
+            starts += of_arguments
         key = frozenset(map(id, starts))
         if key not in self._answers:
             if len(self._answers) >= ANSWERS_MAX:
@@ -74,21 +83,24 @@ class Inputs:
             self._answers[key] = search.finds_listed(starts), starts
         return self._answers[key][0]
 
-    def _starts_in(self, values: list[object]) -> Iterator[object]:
-        """Yield the functions, classes and module members that a call's arguments lead to. A member
-        stands for all its parts, so that calls with different rows of a table share one search."""
-        seen = set[int]()
+    def _starts_in(self, values: list[object]) -> list[object] | None:
+        """List the functions, classes and module members that a call's arguments lead to, or return
+        None if they have too many parts. A member stands for all its parts, so that calls with
+        different rows of a table share one search."""
+        seen, starts = set[int](), list[object]()
         for value in values:  # The list grows during the loop.
+            if len(values) > ARGUMENT_PARTS_MAX:
+                return None
             if id(value) in seen:
                 continue
             seen.add(id(value))
             if issubclass(type(value), (type, ModuleType, FunctionType)):
-                yield value
+                starts.append(value)
             elif (number := self._watch.number_of(value)) is not None:
-                yield self._origins[number >> ORIGIN_SHIFT][1]
-                yield type(value)
+                starts += self._origins[number >> ORIGIN_SHIFT][1], type(value)
             else:
                 values += filter(gc.is_tracked, gc.get_referents(value))
+        return starts
 
 
 class _Search:
@@ -111,7 +123,10 @@ class _Search:
         """Tell whether these objects lead to a listed one."""
         waiting = self._unseen(starts)
         while waiting and not self._has_found:
-            waiting = self._unseen(part for value in waiting for part in self._parts_of(value))
+            code = [value for value in waiting if issubclass(type(value), DEFINITIONS)]
+            data = [value for value in waiting if not issubclass(type(value), DEFINITIONS)]
+            parts = [part for value in code for part in self._parts_of_code(value)]
+            waiting = self._unseen([*parts, *self._parts_of_data(data)])
             if not waiting:  # The code that was reached last may name further members.
                 members = (each for scope in self._scopes for each in self._used_members(scope))
                 waiting = self._unseen(members)
@@ -122,8 +137,24 @@ class _Search:
         self._seen |= new
         return [*new.values()]
 
-    def _parts_of(self, value: Any) -> Iterable[object]:
-        """Note whether an object is listed, and return the objects that it leads to directly."""
+    def _parts_of_data(self, values: list[object]) -> Iterable[object]:
+        """Note whether one of these objects is listed, and return their parts. A table may have a
+        million rows, so this leaves the loops over the parts to C."""
+        self._note_listed(values)
+        self._has_found |= not self._listed_keys.keys().isdisjoint(map(id, values))
+        watched = (
+            each for each in values if type(each) is tuple or self._number_of(each) is not None
+        )
+        parts = gc.get_referents(*watched)
+        self._note_listed(filterfalse(gc.is_tracked, parts))  # A bytearray, for example.
+        return filter(gc.is_tracked, parts)
+
+    def _note_listed(self, values: Iterable[object]) -> None:
+        numbers = filter(None, set(map(self._number_of, values)))
+        self._has_found |= any(number & LISTED for number in numbers)
+
+    def _parts_of_code(self, value: Any) -> Iterable[object]:
+        """Return the objects that a class, a module, a function or its wrapper leads to directly."""
         cls: Any = type(value)
         if issubclass(cls, type):
             return self._enter_class(value)
@@ -131,18 +162,13 @@ class _Search:
             if self._is_scope(attributes := _native.attributes_of(value)):
                 self._scopes.append(attributes)
             return ()
-        number = self._number_of(value)
-        is_listed = number is not None and number & LISTED and not issubclass(cls, CODE)
-        self._has_found |= bool(is_listed) or id(value) in self._listed_keys
         if cls is FunctionType:
             return self._enter_function(value)
-        if cls is kinds.CACHE:
-            return [value.__wrapped__]
         if cls is _native.Method:
             return value.function, value.__wrapped__
-        if number is None and cls is not tuple:  # It is a scalar, or a library's own.
-            return ()
-        return (part for part in gc.get_referents(value) if type(part) not in (str, int, float))
+        if issubclass(cls, property):
+            return value.fget, value.fset, value.fdel
+        return [value.__wrapped__]
 
     def _enter_class(self, cls: type) -> Iterable[object]:
         """Return the members that run without being named: the special methods, or all members if a

@@ -114,6 +114,8 @@ READERS = {
     "closure": (*LIST, "f = (lambda x: functools.lru_cache(2)(lambda: len(x)))(X)", "f()"),
     "method": (*LIST, f"class K:\n def g(self): return len(X)\n{CACHE}f(): return K().g()", "f()"),
     "special method": (*LIST, f"class K:\n def __len__(self): return len(X)\n{CACHE}f(): return len(K())", "f()"),
+    "static method": (*LIST, f"class K:\n @staticmethod\n def g(): return len(X)\n{CACHE}f(): return K.g()", "f()"),
+    "plain property": (*LIST, f"class K:\n @property\n def g(self): return len(X)\n{CACHE}f(): return K().g", "f()"),
     "computed name": (*LIST, f"class K: x = X\n{CACHE}f(a): return len(getattr(K, a))", "f('x')"),
     "argument": (*LIST, f"def g(): return len(X)\n{CACHE}f(h): return h()", "f(h=g)"),
     "constant": (*LIST, f"class K: pass\nC = K()\nC.x = X\n{CACHE}f(c): return len(c.x)", "f(C)"),
@@ -123,6 +125,7 @@ READERS = {
     "whole module": ("X = 0\n", "globals()['X'] = 1", "host", f"{CACHE}f(): return X", "f()"),
     "attribute": ("class K: pass\nX = K()\nX.n = 0\n", "X.n = 1", ".X.n", f"{CACHE}f(): return X.n", "f()"),
     "class attribute": ("class K: n = 0\n", "K.n = 1", ".K.n", f"{CACHE}f(): return K().n", "f()"),
+    "bytearray": ("X = bytearray()\n", "X.append(1)", ".X", f"T = [X]\n{CACHE}f(): return len(T[0])", "f()"),
     "OrderedDict": ("X = OrderedDict()\n", "X[1] = 1", ".X", f"{CACHE}f(): return len(X)", "f()"),
 }  # fmt: skip
 
