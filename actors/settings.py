@@ -64,7 +64,7 @@ def setting(name: str, default: T) -> T:
     if name not in _in_use.values:
         return default
     value: Any = json.loads(_in_use.values[name])
-    if kind is float and type(value) is int:
+    if kind is float and type(value) is int:  # Accept `2` for `2.0`.
         value = json.loads(_in_use.values[name], parse_int=float)
     if type(value) is not kind:
         raise DefinitionError(

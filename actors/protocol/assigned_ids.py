@@ -45,14 +45,19 @@ def assign(
     """
     # The classes with chosen numbers come first. Sorting makes the result independent of their
     # order in the App.
-    table, claims = dict(table), sorted(claims, key=lambda claim: (claim.id is None, claim.names))
-    named = {(name.startswith(ACTOR), id): name for name, id in table.items()}
-    taken = {*named, *((known.is_actor, known.id) for known in (*claims, *retired))}
-    owners: dict[str | tuple[bool, int], Claim] = {}
+    table = dict(table)
+    claims = sorted(claims, key=lambda claim: (claim.id is None, claim.names))
+    # Actor types and messages have separate ids, so the keys below are pairs of (is_actor, id).
+    name_by_id = {(name.startswith(ACTOR), id): name for name, id in table.items()}
+    taken = {
+        *name_by_id,
+        *((any_claim.is_actor, any_claim.id) for any_claim in (*claims, *retired)),
+    }
+    claimants: dict[str | tuple[bool, int], Claim] = {}
     for claim in claims:
         id = next((table[name] for name in claim.names if name in table), claim.id)
         if claim.id is not None:
-            _check_number(claim, id, named.get((claim.is_actor, claim.id)), table)
+            _check_number(claim, id, name_by_id.get((claim.is_actor, claim.id)), table)
         if not claim.names:
             continue
         if id is None:
@@ -60,11 +65,11 @@ def assign(
             taken.add((claim.is_actor, id))
         # No two classes may end up with the same name, or with the same id.
         for identity in (claim.names[0], (claim.is_actor, id)):
-            other = owners.setdefault(identity, claim)
-            if other is not claim:
+            earlier = claimants.setdefault(identity, claim)
+            if earlier is not claim:
                 raise DefinitionError(
-                    f"{other.shown} and {claim.shown} have or had the same name: give one of them a "
-                    "name that was never used"
+                    f"{earlier.shown} and {claim.shown} have or had the same name: give one of "
+                    "them a name that was never used"
                 )
         table[claim.names[0]] = id
     return table
@@ -89,9 +94,10 @@ def _check_number(
 
 
 def _free_id(claim: Claim, taken: set[tuple[bool, int | None]]) -> int:
-    count, first = LAST_ASSIGNED + 1 - FIRST_ASSIGNED, crc32(claim.names[0].encode())
+    count = LAST_ASSIGNED + 1 - FIRST_ASSIGNED
+    name_hash = crc32(claim.names[0].encode())
     for step in range(count):
-        id = FIRST_ASSIGNED + (first + step) % count
+        id = FIRST_ASSIGNED + (name_hash + step) % count
         if (claim.is_actor, id) not in taken:
             return id
     raise DefinitionError(f"there is no id left for {claim.shown}")

@@ -10,7 +10,9 @@ record, and the process that runs the machine turns the sources into an App
 (runtime/builds/build_loader.py). An entry without a zero byte changes nothing: the first release
 logged only the names. But an UPGRADE entry without a body rolls back to the previous build.
 
-The three highest bits of `rules` are flags, which later cluster versions have added.
+The three highest bits of `rules` are flags, which later cluster versions have added. `read` strips
+the flags from the record. The functions after `BuildRecord` read and set an operator's flags in the
+encoded body, and handle the other two kinds of body: a rollback and a refusal.
 
 From cluster version 8 on, an operator may let an UPGRADE entry drop stored values. Then the highest
 bit of `rules` is set, or a rollback has the body DROPPING_ROLLBACK. From version 9 on, either body
@@ -92,16 +94,16 @@ class BuildRecord:
     # have megabytes.
     @lru_cache(4)
     def _read(cls, body: bytes) -> BuildRecord | None:
-        names, end, rest = body.partition(END_OF_NAMES)
-        if not end or len(rest) < _RULES.size:
+        names, separator, rest = body.partition(END_OF_NAMES)
+        if not separator or len(rest) < _RULES.size:
             return None
-        (marked_rules,) = _RULES.unpack_from(rest)
-        rules = marked_rules & ~(_REQUESTS | _HAS_HISTORY_ID)
+        (rules_with_flags,) = _RULES.unpack_from(rest)
+        rules = rules_with_flags & ~(_REQUESTS | _HAS_HISTORY_ID)
         entropy_at = _RULES.size + HISTORY_ID_BYTES
         sources_at = entropy_at + entropy_bytes_under(rules)
         # Without a history id, the sources follow `rules` directly. Both slices for the id and the
         # entropy are then empty.
-        if not marked_rules & _HAS_HISTORY_ID or len(rest) < sources_at:
+        if not rules_with_flags & _HAS_HISTORY_ID or len(rest) < sources_at:
             entropy_at = sources_at = _RULES.size
         return cls(
             names.decode(errors="replace"),
@@ -113,10 +115,11 @@ class BuildRecord:
 
     def encode(self) -> bytes:
         """Encode the record as `read` expects it."""
-        drawn = self.history_id + self.entropy
-        assert len(drawn) in (0, HISTORY_ID_BYTES + entropy_bytes_under(self.rules & ~_REQUESTS))
-        rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if drawn else 0))
-        return self.names.encode() + END_OF_NAMES + rules + drawn + self.sources
+        random_bytes = self.history_id + self.entropy
+        version = self.rules & ~_REQUESTS
+        assert len(random_bytes) in (0, HISTORY_ID_BYTES + entropy_bytes_under(version))
+        rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if random_bytes else 0))
+        return self.names.encode() + END_OF_NAMES + rules + random_bytes + self.sources
 
     @property
     def name(self) -> str:
@@ -247,11 +250,12 @@ class Environment:
 @lru_cache(4)
 def environment_of(body: bytes) -> Environment:
     """Return the environment in this record, or an empty one if it has none."""
-    record, modules = BuildRecord.read(body), zlib.decompressobj()
+    record = BuildRecord.read(body)
+    decompressor = zlib.decompressobj()
     with suppress(zlib.error):
         # The sources are two zlib streams: the modules, and then the environment. Skip the first.
-        modules.decompress(record.sources if record else b"")
-        return msgspec.msgpack.decode(zlib.decompress(modules.unused_data), type=Environment)
+        decompressor.decompress(record.sources if record else b"")
+        return msgspec.msgpack.decode(zlib.decompress(decompressor.unused_data), type=Environment)
     return Environment()
 
 

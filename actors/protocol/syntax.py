@@ -1,6 +1,9 @@
 """Turns Python code into a sequence of words, which is the same for equal syntax trees on every
 version of Python.
 
+A node becomes "(" with its type, then the name and the value of each field, and then ")". A list
+becomes its items between "[" and "]".
+
 Comments, docstrings, formatting and positions leave no trace. Builds and migrations are identified by
 hashes of these words, which logs hold, so the words must never change.
 """
@@ -23,7 +26,8 @@ def words(
 ) -> Iterator[str]:
     """Yield the words of these statements. `imported` gives the words for each group of adjacent
     imports, and `visit` is called with every other node."""
-    # Use a stack instead of recursion: a sum of a thousand terms is a thousand nodes deep.
+    # Use a stack instead of recursion: a sum of a thousand terms is a thousand nodes deep. The
+    # stack holds nodes, lists and finished words. Parts are pushed in reverse, to pop in order.
     stack: list[object] = [statements]
     while stack:
         node = stack.pop()
@@ -43,11 +47,11 @@ def words(
                     stack += (value, name)
         elif isinstance(node, list):
             parts: list[object] = ["["]
-            for imports, run in groupby(cast(list[object], node), _imports):
-                if imports:
-                    parts += imported(run)
+            for import_kind, group in groupby(cast(list[object], node), _imports):
+                if import_kind:
+                    parts += imported(group)
                 else:
-                    parts += run
+                    parts += group
             stack += ("]", *reversed(parts))
         else:
             yield str(node)

@@ -1,7 +1,14 @@
 """The bodies of TIME entries: each kind, its bytes, and the cluster versions that know it.
 
 A TIME entry moves log time without any command, so that timers fire and sessions expire. Its body
-says what else it does, or limits how many timers it fires.
+says what else it does, or limits how many timers it fires:
+
+- `Paced`, `TimersOnly` and `Unpaced` fire due timers, each within a different limit.
+- `MemoryWait` lets time pass while timers are held back for lack of memory.
+- `JobBatch` advances jobs. A job calls a method on many actors, and each call is a *visit*.
+- `Sweep` removes old data, `Restored` marks the end of a backup, and `Entropy` adds random bytes.
+
+A *presence* says that a user has a page open. Like a session, it ends unless a request renews it.
 
 Guarantees: `decode` returns what was encoded, if the cluster version knows that kind. Any other
 body decodes as `Entropy`, which is how a release without that kind read it. No kind is taken for
@@ -21,8 +28,9 @@ from attrs import field, frozen
 from .rules import NEWEST, Rules
 
 Pace = dict[int, int]
-"""How many timers of one handler fill an entry, by message id. Each count is at least 1. With
-counts of 4 and 100, an entry has room for 2 of the first kind and 50 of the second."""
+"""How many timers of one handler fill an entry, by message id. Each count is at least 1. So a timer
+takes 1/count of the entry: with counts of 4 and 100, an entry has room for 2 timers of the first
+kind together with 50 of the second."""
 UNLISTED_COUNT = 4
 """The count of a handler that a pace does not name, since its cost is not known yet."""
 
@@ -104,7 +112,7 @@ def _records(
 
 
 def _pack(counts: Pace) -> bytes:
-    return b"".join(_COUNT.pack(*count) for count in sorted(counts.items()))
+    return b"".join(_COUNT.pack(*id_and_count) for id_and_count in sorted(counts.items()))
 
 
 @kind

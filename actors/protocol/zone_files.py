@@ -84,7 +84,7 @@ _unpacked = lru_cache(4)(ZoneFiles)
 
 def _tzdata_file(path: str) -> bytes:
     """Read a file of tzdata. A handler may be the first to need it, and that must not count as the
-    handler's I/O."""
+    handler's I/O, so the read runs in mode 0, in which no call is intercepted."""
     return _native.create_in_mode(0, lambda: _tzdata().joinpath(path).read_bytes())
 
 

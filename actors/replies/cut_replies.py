@@ -1,9 +1,15 @@
 """Refuses to cut a reply or an event down to its declared class, where the result would mislead.
 
 An instance of a subclass arrives as the declared class, as in FastAPI, and apps hide fields in that
-way. But if the declared class has no fields, the client would get empty objects. Nobody means that,
-so it fails the command. Losing an overridden method is a mistake only if a Python client calls it.
-A replica cannot know that, so only a strict test fails.
+way. This file catches two cases in which that is a mistake:
+
+- The declared class has no fields, so the client would get empty objects. Nobody means that, so the
+  command fails (`refuse_emptied`).
+- The subclass overrides a method, and the client would get the base's method. That matters only if
+  a Python client calls the method. A replica cannot know that, so only a test in strict mode fails
+  (`refuse_lost_methods`).
+
+`cut_classes` gives the pairs to check: the class that is sent, and the base that would arrive.
 """
 
 from functools import lru_cache

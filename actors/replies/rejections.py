@@ -5,6 +5,11 @@ Its fields are its annotations, and the parameters that its `__init__` keeps und
 may have any type that a message's field may have. Any other public attribute travels if it is a
 number, a string or None. Whatever cannot travel is left out with a warning: a rejection never becomes
 a failure. A client finds the class by name among those that it has imported, and imports nothing.
+
+A reply holds the reason, and then the *details*: the names of the class and its bases, and the
+encoded fields. `encode_rejection` writes a reply, and `decode_rejection` reads it. Each field has a
+`FieldCodec` of its own, so that one field can fail without the others. The codec puts the value in
+a *box*, a generated message with that one field, and so reuses the encoding of messages.
 """
 
 import inspect
@@ -41,8 +46,7 @@ from .reply_filter import filter_for
 PLAIN = int | float | str | bool | None
 """The type of an attribute without an annotation."""
 _BOX_HEAD = msgspec.msgpack.encode({"value": None})[:-1]
-"""The msgpack that precedes the value in a *box*, a generated message whose only field is
-`value`."""
+"""The msgpack that precedes the value in a box, whose only field is `value`."""
 
 
 class FieldCodec(NamedTuple):
@@ -71,14 +75,14 @@ class FieldCodec(NamedTuple):
 
 
 def _codec(module: str, name: str, hint: object) -> FieldCodec:
-    body = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
-    body["__of_rejection__"] = True
+    namespace = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
+    namespace["__of_rejection__"] = True
     # Whether a field can be sent must not depend on where this replica got the code, or on when the
     # codec is first needed. So the box is always defined as code from a log is, without the extra
     # checks that only new code gets. `on_trial` raises a refusal of the type at once, without
     # counting it against the app. `is_last_try` makes a type that is not defined yet an error.
     with code_of_a_log(), on_trial():
-        box = make_message(type(name, (), body), None, (name,))
+        box = make_message(type(name, (), namespace), None, (name,))
         check_types(box, is_last_try=True)
     return FieldCodec(box, decoder(box), _codec_in_c(box))
 
@@ -99,10 +103,12 @@ def fields_so_far(cls: type[Rejected]) -> dict[str, FieldCodec | str]:
     """Return the codec of each declared field, or why its type is not supported. During an import,
     the reason may be that the type is not defined yet."""
     fields: dict[str, FieldCodec | str] = {}
-    for name, (owner, hint) in (dict(_kept_parameters(cls)) | annotated_fields(cls)).items():
+    declared = dict(_kept_parameters(cls)) | annotated_fields(cls)
+    for name, (owner, hint) in declared.items():
         try:
             fields[name] = _codec(owner.__module__, f"{name_of(cls)}.{name}", hint)
         except (TypeError, NameError) as error:
+            # The error names the box's field `value`, which the author has not written.
             fields[name] = str(error).replace(".value: ", ": ", 1)
     return fields
 
@@ -124,6 +130,7 @@ def _kept_parameters(cls: type) -> Iterator[tuple[str, tuple[type, object]]]:
         init = vars(owner).get("__init__")
         if owner is not Rejected and inspect.isfunction(init):
             for name, parameter in signature_of(init).parameters.items():
+                # `co_names` has the attributes that the method mentions, as in `self.name = name`.
                 if is_field_name(name) and name in init.__code__.co_names:
                     hint = parameter.annotation
                     yield name, (owner, PLAIN if hint is parameter.empty else hint)
@@ -167,7 +174,8 @@ def encode_rejection(
     `is_exact`, that raises WrongReply if the class has a default for the field which differs from
     the value, since a client would take the default for the value."""
     supply_reason(error)
-    reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
+    reason = encoded_text(reason_of(error), reason_bytes_max)
+    cls = type(error)
     if cls is Rejected:
         return reason
     names, head_bytes = _head_of(cls)
@@ -175,7 +183,7 @@ def encode_rejection(
     room = bytes_max - len(reason) - head_bytes
     for name, codec in _codecs_of(error).items():
         try:
-            if isinstance(codec, str):
+            if isinstance(codec, str):  # The text says why the field's type is not supported.
                 raise TypeError(codec)
             raw = codec.encode(getattr(error, name), is_filtered)
             size = len(raw) + len(encode_64_bits(name))
@@ -198,8 +206,11 @@ def encode_rejection(
                 about=name,
             )
         else:
-            fields[name], room = raw, room - size
-    return reason + DETAILS_FOLLOW + encode_64_bits((names, fields)) if room >= 0 else reason
+            fields[name] = raw
+            room -= size
+    if room < 0:  # Not even the names of the classes fit.
+        return reason
+    return reason + DETAILS_FOLLOW + encode_64_bits((names, fields))
 
 
 def _hides_default(error: Rejected, name: str) -> bool:
@@ -223,8 +234,9 @@ def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
     if DETAILS_FOLLOW[0] not in body:  # The common case.
         return Rejected(body.decode(errors="replace"))
     details = details_in(body)
-    known = (_class_named(name, message) for name in (details.names if details else ()))
-    cls = next(filter(None, known), None)
+    class_names = details.names if details else ()
+    classes = (_class_named(name, message) for name in class_names)
+    cls = next(filter(None, classes), None)
     if details is None or cls is None:
         return Rejected(reason_in(body))
     error = Exception.__new__(cls)  # The class's `__init__` may take anything.
@@ -252,9 +264,11 @@ def _class_named(name: str, message: type | None) -> type[Rejected] | None:
     """Find a rejection class by name. If several have the name, prefer the one that the message's
     module has imported, then one from its package, and then the newest."""
     module = getattr(message, "__module__", "")
-    imported: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name.partition(".")[0])
-    for part in name.split(".")[1:]:
-        imported = getattr(imported, part, None)
+    # The name of a nested class has dots, as in "Account.Overdrawn".
+    outer_name, *inner_names = name.split(".")
+    imported: Any = getattr(sys.modules.get(module), "__dict__", {}).get(outer_name)
+    for inner_name in inner_names:
+        imported = getattr(imported, inner_name, None)
     is_class = isinstance(imported, type)
     if is_class and Rejected in imported.__mro__[1:] and name_of(imported) == name:
         return imported

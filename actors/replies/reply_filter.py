@@ -7,6 +7,13 @@ app than the one whose guard admitted the caller.
 Unlike schema/declared_values.py, this works on the bytes. So no default or hook runs, whatever
 remains is unchanged, and a reply of any depth needs no stack. Replies are replicated, so changing
 the result needs a new cluster version (protocol/rules.py).
+
+A `ReplyFilter` first turns the declared type into `_Layout`s, which say where a value may hold
+*records* (attrs classes and dataclasses). `filtered` then walks the msgpack along those layouts,
+and copies everything but the undeclared fields of records.
+
+A record is a msgpack map. Two hidden fields in it are kept: TAG, which names the record's class in
+a union, and GIVEN, which lists the optional fields that a pydantic model was given.
 """
 
 from collections.abc import Iterator
@@ -33,21 +40,21 @@ ENCODED_TAG = encode(TAG)
 ENCODED_GIVEN = encode(GIVEN)
 MAY_HAVE_OTHER_FIELDS = OTHER_RECORD | OTHER_ATTRIBUTE
 
-Fields = dict[bytes, "_Place | None"]
-"""The `_Place` of each field of a record, under each of the field's encoded names."""
-Part = tuple[bytes | Raw, "_Place | None"]
-"""An encoded value and its `_Place`, which is None if the value can hold no record."""
+Fields = dict[bytes, "_Layout | None"]
+"""The `_Layout` of each field of a record, under each of the field's encoded names."""
+Part = tuple[bytes | Raw, "_Layout | None"]
+"""An encoded value and its `_Layout`, which is None if the value can hold no record."""
 
 
 @define(eq=False)
-class _Place:
+class _Layout:
     """Where a value of one type may hold records. A union fills in several of these attributes."""
 
     records: dict[bytes, Fields] = Factory(dict[bytes, Fields])
     """The fields of each class of record, by its encoded tag."""
-    items: tuple[_Place | None, ...] = ()
-    """A `_Place` for each position of a tuple, or a single one for all items."""
-    key_and_value: tuple[_Place | None, ...] = ()
+    items: tuple[_Layout | None, ...] = ()
+    """A `_Layout` for each position of a tuple, or a single one for all items."""
+    key_and_value: tuple[_Layout | None, ...] = ()
 
 
 class ReplyFilter:
@@ -55,12 +62,16 @@ class ReplyFilter:
 
     def __init__(self, message: type) -> None:
         self._records: dict[Any, Fields] = {}
-        self._root = self._place_for(type_info(message))
-        open_classes = [*filter(is_open, (get_origin(cls) or cls for cls in self._records))]
-        self.is_needed = bool(open_classes) or any(self._records[message].values())
+        self._root = self._layout_for(type_info(message))
+        # With these classes, msgspec also writes an instance's attributes that are not fields.
+        record_classes = (get_origin(cls) or cls for cls in self._records)
+        extensible = [cls for cls in record_classes if is_open(cls)]
+        # The filter is also needed if a field of the message may hold a record.
+        self.is_needed = bool(extensible) or any(self._records[message].values())
         # A *shape* is the check of a declared type in C, which can show quickly that a message has
-        # no other fields. It sees other attributes in a `__dict__`, but not those in slots.
-        has_shortcut = self.is_needed and not any(map(has_other_slots, open_classes))
+        # no other fields. It sees other attributes in a `__dict__`, but not those in slots. Its
+        # result is a set of flags, one for each way in which the message deviates from its type.
+        has_shortcut = self.is_needed and not any(map(has_other_slots, extensible))
         self._shape = message_shape(message) if has_shortcut else None
 
     def encoder(self, encode_any: Encode) -> Encode:
@@ -82,15 +93,16 @@ class ReplyFilter:
         if self._shape and not self._shape.deviations_of_checked(message) & MAY_HAVE_OTHER_FIELDS:
             return body
         out = bytearray()
-        # Walk the bytes depth first. `waiting` has the remaining parts of each open container. A
-        # part that can hold no record is copied. Any other is opened, and its parts come next.
+        # Walk the bytes depth first. `waiting` has the remaining parts of each container that has
+        # been entered. A part that can hold no record is copied. Any other part is split, and its
+        # own parts come next.
         waiting: list[Iterator[Part]] = [iter([(body, self._root)])]
         while waiting:
-            for value, place in waiting[-1]:
-                if place is None:
+            for value, layout in waiting[-1]:
+                if layout is None:
                     out += value
                     continue
-                head, parts = _opened(bytes(value), place)
+                head, parts = _opened(bytes(value), layout)
                 out += head
                 waiting.append(parts)
                 break
@@ -98,22 +110,23 @@ class ReplyFilter:
                 waiting.pop()
         return bytes(out)
 
-    def _place_for(self, info: inspect.Type) -> _Place | None:
-        place = _Place()
+    def _layout_for(self, info: inspect.Type) -> _Layout | None:
+        """Make the layout of a type, or return None if its values can hold no record."""
+        layout = _Layout()
         for member in alternatives(info):
             if isinstance(member, inspect.DataclassType):
-                place.records[encode(member.cls.__name__)] = self._fields_of(member)
+                layout.records[encode(member.cls.__name__)] = self._fields_of(member)
             elif isinstance(member, inspect.CollectionType):
-                place.items = self._places_for(member.item_type)
+                layout.items = self._layouts_for(member.item_type)
             elif isinstance(member, inspect.TupleType):
-                place.items = self._places_for(*member.item_types)
+                layout.items = self._layouts_for(*member.item_types)
             elif isinstance(member, inspect.DictType):
-                place.key_and_value = self._places_for(member.key_type, member.value_type)
-        return place if place.records or place.items or place.key_and_value else None
+                layout.key_and_value = self._layouts_for(member.key_type, member.value_type)
+        return layout if layout.records or layout.items or layout.key_and_value else None
 
-    def _places_for(self, *types: inspect.Type) -> tuple[_Place | None, ...]:
-        places = [self._place_for(info) for info in types]
-        return tuple(places) if any(places) else ()
+    def _layouts_for(self, *types: inspect.Type) -> tuple[_Layout | None, ...]:
+        layouts = [self._layout_for(info) for info in types]
+        return tuple(layouts) if any(layouts) else ()
 
     def _fields_of(self, info: inspect.DataclassType) -> Fields:
         if info.cls not in self._records:
@@ -124,7 +137,7 @@ class ReplyFilter:
             former = former_names_of(get_origin(info.cls) or info.cls)
             for field in info.fields:
                 names = field.encode_name, *former.get(field.name, ())
-                fields |= dict.fromkeys(map(encode, names), self._place_for(field.type))
+                fields |= dict.fromkeys(map(encode, names), self._layout_for(field.type))
         return self._records[info.cls]
 
 
@@ -138,27 +151,29 @@ def filter_for(message: type) -> ReplyFilter | None:
     return reply_filter if reply_filter.is_needed else None
 
 
-def _opened(value: bytes, place: _Place) -> tuple[bytes, Iterator[Part]]:
+def _opened(value: bytes, layout: _Layout) -> tuple[bytes, Iterator[Part]]:
     """Return the bytes that a filtered value starts with, and the parts that follow them."""
-    if place.records and value[0] in MAP_STARTS:
-        parts = _declared_parts(value, place.records)
+    if layout.records and value[0] in MAP_STARTS:
+        parts = _declared_parts(value, layout.records)
         return map_head(len(parts) // 2), iter(parts)
-    if place.key_and_value and value[0] in MAP_STARTS:
-        return head_of(value), zip(split_map(value), cycle(place.key_and_value))
-    if place.items and value[0] in ARRAY_STARTS:
-        return head_of(value), zip(split_array(value), cycle(place.items))
+    if layout.key_and_value and value[0] in MAP_STARTS:
+        return head_of(value), zip(split_map(value), cycle(layout.key_and_value))
+    if layout.items and value[0] in ARRAY_STARTS:
+        return head_of(value), zip(split_array(value), cycle(layout.items))
     return value, iter(())
 
 
 def _declared_parts(record: bytes, classes: dict[bytes, Fields]) -> list[Part]:
     """Return the names and values of the declared fields, in turn."""
-    written = split_map(record)
+    written = split_map(record)  # Names and values alternate.
     values = dict(zip(map(bytes, written[::2]), written[1::2], strict=True))
     if len(classes) == 1:
         (fields,) = classes.values()
     elif (fields := classes.get(bytes(values.get(ENCODED_TAG, b"")))) is None:
         # Without a tag, the record may be of any of the classes.
-        fields = {name: place for each in classes.values() for name, place in each.items()}
+        fields = {
+            name: layout for of_class in classes.values() for name, layout in of_class.items()
+        }
     parts: list[Part] = []
     for name, value in values.items():
         kept = _declared_given(value, fields) if name == ENCODED_GIVEN else value

@@ -11,9 +11,16 @@ versions. They are code, so only their existence can be checked.
 A snapshot's header holds the schema that it was written with, so a class that would misread it is
 reported before any actor is decoded.
 
-An *upcaster* converts the data of one version of a class to the next. In a schema, a `boxed`
-message only wraps the plain reply of a method, and the `keyless` actor stands for the app's
-functions.
+An *upcaster* converts the data of one version of a class to the next. A schema has one *entry* for
+each actor type and message, by id. These keys of an entry matter here:
+
+- `taken` describes the method that handles the message. Events and replies lack it.
+- `oldest` is the oldest version that the class's upcasters can read.
+- `boxed` marks a generated message that only wraps the plain reply of a method.
+- `keyless` marks the actor that stands for the app's functions.
+
+`compare` gets the `Fault`s of each old entry from `_actor` or `_message`, and words each fault as
+an `Incompatibility`. A fault's second argument is `breaks`, so False makes it a warning.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -56,32 +63,35 @@ def compare(
     """Return all effects of the change from the old schema to the new one: actors first, by id.
     Without `guesses_renames`, no field of an actor counts as renamed."""
     problems: list[Incompatibility] = []
-    for kind, table, rules in (("actor", "actors", _actor), ("message", "messages", _message)):
+    for kind, table, faults_of in (("actor", "actors", _actor), ("message", "messages", _message)):
         for id in sorted(old[table], key=int):
             if only is not None and int(id) not in only[kind]:
                 continue
-            was, now = old[table][id], new[table].get(id)
-            if "keyless" in was or ("boxed" in was and now is None):
+            old_entry, new_entry = old[table][id], new[table].get(id)
+            if "keyless" in old_entry or ("boxed" in old_entry and new_entry is None):
                 continue  # The report names its functions, or its method, instead.
-            if "migration" in was:
+            if "migration" in old_entry:
                 continue  # Nothing that is stored or sent holds its message.
-            subject = f"{was['name']} ({kind} {id})"
-            if "boxed" in was:
-                subject = f"The reply of {was['name'].removesuffix(':reply')}"
-                was = was | {"name": now["name"]}
+            subject = f"{old_entry['name']} ({kind} {id})"
+            if "boxed" in old_entry:
+                subject = f"The reply of {old_entry['name'].removesuffix(':reply')}"
+                # A box is named after its method, so its new name is not worth a finding.
+                old_entry = old_entry | {"name": new_entry["name"]}
             elif is_named(old, kind, id):
-                subject = was["name"]
+                subject = old_entry["name"]
             is_message = kind == "message"
             comparison = FieldComparison(
                 old, new, guesses_renames or is_message, is_message=is_message
             )
-            for fault in rules(comparison, was, now):
+            for fault in faults_of(comparison, old_entry, new_entry):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
-                problem = _of_reply(fault.problem, was["name"]) if "boxed" in was else fault.problem
-                message = f"{about(subject, problem)}{remedy}."
+                problem = fault.problem
+                if "boxed" in old_entry:
+                    problem = _of_reply(problem, old_entry["name"])
+                sentence = f"{about(subject, problem)}{remedy}."
                 problems.append(
                     Incompatibility(
-                        kind, int(id), fault.breaks, message, fault.lost_field, fault.lost_member
+                        kind, int(id), fault.breaks, sentence, fault.lost_field, fault.lost_member
                     )
                 )
         problems += _revived(old, new, kind, table)
@@ -123,21 +133,23 @@ def of_stored(
 
     It compares the types, not the values, because a value may decode and yet mean something else.
     """
-    held = {"actor": actors, "message": messages}
-    problems = compare(decode_schema(written, only=held), new, guesses_renames, only=held)
-    return [problem for problem in problems if problem.id in held[problem.kind]]
+    stored_ids = {"actor": actors, "message": messages}
+    problems = compare(
+        decode_schema(written, only=stored_ids), new, guesses_renames, only=stored_ids
+    )
+    return [problem for problem in problems if problem.id in stored_ids[problem.kind]]
 
 
 def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incompatibility]:
     """Report each id that belonged to a removed class, and that another class now uses."""
     for id, name in sorted(retired(old)[table].items(), key=lambda item: int(item[0])):
-        now = new[table].get(id)
-        if now is not None and now["name"] != name:
-            message = (
-                f"{now['name']} ({kind} {id}): this id belonged to the removed class {name}, and "
-                "stored data may still use it; choose an id that was never used."
+        new_entry = new[table].get(id)
+        if new_entry is not None and new_entry["name"] != name:
+            sentence = (
+                f"{new_entry['name']} ({kind} {id}): this id belonged to the removed class "
+                f"{name}, and stored data may still use it; choose an id that was never used."
             )
-            yield Incompatibility(kind, int(id), True, message)
+            yield Incompatibility(kind, int(id), True, sentence)
 
 
 def retired(schema: Schema) -> dict[str, dict[str, str]]:
@@ -154,75 +166,78 @@ def kept(old: Schema | None, new: Schema) -> Schema:
         new = new | {"ids": old["ids"] | new.get("ids", {})}
     removed = retired(old)
     for table, names in removed.items():
-        names |= {id: was["name"] for id, was in old[table].items()}
+        names |= {id: old_entry["name"] for id, old_entry in old[table].items()}
         removed[table] = {id: name for id, name in names.items() if id not in new[table]}
     return new | {"retired": removed} if any(removed.values()) else new
 
 
-def _message(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iterator[Fault]:
-    """Yield the faults of a changed message. `was` and `now` are its entries in the two schemas,
-    and `now` is None if it is gone. `taken` describes the method that handles it."""
-    taken = was.get("taken")
-    if now is None:
-        yield _message_gone(was, taken)
+def _message(
+    comparison: FieldComparison, old_entry: Schema, new_entry: Schema | None
+) -> Iterator[Fault]:
+    """Yield the faults of a changed message. `new_entry` is None if the message is gone."""
+    old_handler = old_entry.get("taken")
+    if new_entry is None:
+        yield _message_gone(old_entry, old_handler)
         return
-    yield from _versions_and_fields(comparison, was, now)
-    if taken is None:
-        if now["version"] > was["version"]:
+    yield from _versions_and_fields(comparison, old_entry, new_entry)
+    if old_handler is None:
+        if new_entry["version"] > old_entry["version"]:
             yield Fault(
-                f"it rises to version {now['version']}, which the old code cannot read",
+                f"it rises to version {new_entry['version']}, which the old code cannot read",
                 False,
                 "first update the clients and workers that receive it",
             )
         return
-    present = now.get("taken")
-    if present is None:
+    new_handler = new_entry.get("taken")
+    if new_handler is None:
         yield Fault(
             "no method takes it any more",
-            taken["kind"] != "query",
-            f"keep {taken['method']}; it may raise Rejected",
+            old_handler["kind"] != "query",
+            f"keep {old_handler['method']}; it may raise Rejected",
         )
         return
-    if present["actor"] != taken["actor"]:
+    if new_handler["actor"] != old_handler["actor"]:
         yield Fault(
-            f"it went to {taken['method']} (actor {taken['actor']}) and now goes to "
-            f"{present['method']} (actor {present['actor']}), which has different keys and state",
+            f"it went to {old_handler['method']} (actor {old_handler['actor']}) and now goes to "
+            f"{new_handler['method']} (actor {new_handler['actor']}), which has different "
+            "keys and state",
             remedy="give the new method a message class of its own",
         )
-    if present["kind"] != taken["kind"]:
+    if new_handler["kind"] != old_handler["kind"]:
         yield Fault(
-            f"it went to a @{taken['kind']} method and now goes to a @{present['kind']} method",
+            f"it went to a @{old_handler['kind']} method and now goes to a @"
+            f"{new_handler['kind']} method",
             remedy="give the new method a message class of its own",
         )
-    if present["internal"] and not taken["internal"]:
+    if new_handler["internal"] and not old_handler["internal"]:
         yield Fault(
             "it is now internal, but the log may have it from clients",
             remedy="keep it public, and add a separate message for internal use",
         )
-    for id in was["replies"]:
-        if id not in now["replies"]:
+    for id in old_entry["replies"]:
+        if id not in new_entry["replies"]:
             name = _reply(comparison.old, id)
             yield Fault(
                 f"it no longer declares the reply {name}, but stored replies may be of that type",
                 False,
             )
-    for id in now["replies"]:
-        if id not in was["replies"]:
+    for id in new_entry["replies"]:
+        if id not in old_entry["replies"]:
             name = _reply(comparison.new, id)
             yield Fault(f"it may be answered with {name}, which old clients do not expect", False)
 
 
-def _message_gone(was: Schema, taken: Schema | None) -> Fault:
-    match taken and taken["kind"]:
+def _message_gone(old_entry: Schema, old_handler: Schema | None) -> Fault:
+    match old_handler and old_handler["kind"]:
         case "handler":
             return Fault(
                 "it is gone, but it may be in the log, and clients may still send it",
-                remedy=_keep(was, "keep the class and its handler, which may raise Rejected"),
+                remedy=_keep(old_entry, "keep the class and its handler, which may raise Rejected"),
             )
         case "on_timer":
             return Fault(
                 "it is gone, but timers may still be set for it",
-                remedy=_keep(was, "keep the class and its method, which may do nothing"),
+                remedy=_keep(old_entry, "keep the class and its method, which may do nothing"),
             )
         case "query":
             return Fault("it is gone, so old clients that send this query are refused", False)
@@ -230,11 +245,11 @@ def _message_gone(was: Schema, taken: Schema | None) -> Fault:
             return Fault("it is gone, but stored replies and events may still contain it", False)
 
 
-def _keep(was: Schema, remedy: str) -> str:
+def _keep(old_entry: Schema, remedy: str) -> str:
     """Return the remedy for a removed message. A message that was generated from a method gets
     advice about that method instead."""
-    name: str = was["name"]
-    if name != was["taken"]["method"]:
+    name: str = old_entry["name"]
+    if name != old_entry["taken"]["method"]:
         return remedy
     return (
         f'keep the method, or if it was renamed, give the new one was="{name.rpartition(".")[2]}"'
@@ -245,73 +260,83 @@ def _reply(schema: Schema, id: int) -> str:
     return reply_text(schema["messages"][str(id)]) if id else "None"
 
 
-def _actor(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iterator[Fault]:
-    if now is None:
-        yield Fault(
-            "it is gone, but its actors may still be stored",
-            remedy="keep the class and its fields, or if it was renamed, give the new class "
-            f'was="{was["name"]}"'
-            if "@" + was["name"] in comparison.old.get("ids", ())
-            else "keep the class, its fields and at least one handler",
-        )
+def _actor(
+    comparison: FieldComparison, old_entry: Schema, new_entry: Schema | None
+) -> Iterator[Fault]:
+    """Yield the faults of a changed actor type. `new_entry` is None if the type is gone."""
+    if new_entry is None:
+        had_assigned_id = "@" + old_entry["name"] in comparison.old.get("ids", ())
+        if had_assigned_id:
+            remedy = (
+                "keep the class and its fields, or if it was renamed, give the new class "
+                f'was="{old_entry["name"]}"'
+            )
+        else:
+            remedy = "keep the class, its fields and at least one handler"
+        yield Fault("it is gone, but its actors may still be stored", remedy=remedy)
         return
-    for id in was.get("results", ()):
-        if id not in now.get("results", ()):
+    for id in old_entry.get("results", ()):
+        if id not in new_entry.get("results", ()):
             yield Fault(
                 f"it no longer has a method for the result of {_reply(comparison.old, id)}",
                 False,
                 "keep that method until no such effect or post is pending",
             )
-    if now["key"] != was["key"]:
+    if new_entry["key"] != old_entry["key"]:
         yield Fault(
-            f"its keys were {was['key']} and are now {now['key']}",
+            f"its keys were {old_entry['key']} and are now {new_entry['key']}",
             remedy="keep this class, and add another one for the new keys",
         )
-    yield from _versions_and_fields(comparison, was, now)
+    yield from _versions_and_fields(comparison, old_entry, new_entry)
 
 
-def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) -> Iterator[Fault]:
+def _versions_and_fields(
+    comparison: FieldComparison, old_entry: Schema, new_entry: Schema
+) -> Iterator[Fault]:
     """Yield the faults of a class that both schemas have. With the same version, its fields are
     compared. A lower version is a fault. With a higher one, it is enough that the upcasters
     reach back to the old version."""
-    name, version = now["name"], was["version"]
-    is_renamed = name != was["name"]
-    if now["version"] == version:
-        faults = list(comparison.fields(was, now, name))
+    name, old_version = new_entry["name"], old_entry["version"]
+    is_renamed = name != old_entry["name"]
+    if new_entry["version"] == old_version:
+        faults = list(comparison.fields(old_entry, new_entry, name))
         ids = comparison.old.get("ids", ())
-        is_declared = was["name"] in ids or ACTOR + was["name"] in ids
+        had_assigned_id = old_entry["name"] in ids or ACTOR + old_entry["name"] in ids
         # The class has a hand-written id, another name and other fields. So the id was probably
         # reused for another class, and one fault says that in place of all the others.
-        if is_renamed and faults and not is_declared:
+        if is_renamed and faults and not had_assigned_id:
             yield Fault(
                 f"its id now belongs to {name}",
-                remedy=f"give {name} an id that was never used, and keep {was['name']}",
+                remedy=f"give {name} an id that was never used, and keep {old_entry['name']}",
             )
             return
-        advice = f"raise the version to {version + 1} and add an @upcast(from_version={version})"
-        if name.endswith(":reply") or name == now.get("taken", {}).get("method"):
+        advice = (
+            f"raise the version to {old_version + 1} and add an @upcast(from_version={old_version})"
+        )
+        # The generated class of a method's reply or arguments gets advice about the method.
+        if name.endswith(":reply") or name == new_entry.get("taken", {}).get("method"):
             advice = "leave this method unchanged and add one with a new name"
         for fault in faults:
             remedy = f"{fault.remedy} {advice}" if fault.remedy else advice
             # A mere warning without a remedy is about a new hook or validator, which a new version
             # would not help.
-            hooked = not fault.breaks and not fault.remedy
-            yield evolve(fault, remedy="" if hooked else remedy)
-    elif now["version"] < version:
+            is_about_hook = not fault.breaks and not fault.remedy
+            yield evolve(fault, remedy="" if is_about_hook else remedy)
+    elif new_entry["version"] < old_version:
         yield Fault(
-            f"its version was {version} and is now {now['version']}",
+            f"its version was {old_version} and is now {new_entry['version']}",
             remedy="a version cannot go down, so run the newer code",
         )
-    elif now["oldest"] > version:
+    elif new_entry["oldest"] > old_version:
         yield Fault(
-            f"it is stored in version {version}, but the oldest that the new code reads is "
-            f"{now['oldest']}",
-            remedy=f"keep the upcasters from version {version} on",
+            f"it is stored in version {old_version}, but the oldest that the new code reads is "
+            f"{new_entry['oldest']}",
+            remedy=f"keep the upcasters from version {old_version} on",
         )
-    if now["version"] == version and now["oldest"] > was["oldest"]:
+    if new_entry["version"] == old_version and new_entry["oldest"] > old_entry["oldest"]:
         yield Fault(
-            f"version {was['oldest']} can no longer be read, so no log, snapshot or client may "
-            "still use it",
+            f"version {old_entry['oldest']} can no longer be read, so no log, snapshot or client "
+            "may still use it",
             False,
         )
     if is_renamed:
@@ -328,12 +353,12 @@ def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
         is_valid = kept(schema, schema) == schema and not compare(schema, schema, only=only)
     except KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError:
         is_valid = False
-    form = schema.get("format")
-    if isinstance(form, int) and form > FORMAT:
+    format_number = schema.get("format")
+    if isinstance(format_number, int) and format_number > FORMAT:
         raise ValueError(
-            f"a later release of leftfold wrote it in format {form}, and this one reads format "
-            f"{FORMAT}"
+            f"a later release of leftfold wrote it in format {format_number}, and this one reads "
+            f"format {FORMAT}"
         )
-    if form != FORMAT or not is_valid:
+    if format_number != FORMAT or not is_valid:
         raise ValueError("it is not a schema, or was changed by hand")
     return schema

@@ -3,6 +3,10 @@
 Decoding drops the fields that a class lacks. But it also runs hooks and fills in defaults, and these
 may put anything in a field, such as an instance of a subclass with a secret.
 
+`_reduced` walks a value together with msgspec's description of its declared type (`info`). It
+replaces each *record*, an instance of an attrs class or a dataclass, by a copy of the declared
+class. A part in which nothing changes is not copied.
+
 Guarantees: the value itself is never changed, and no hook runs again. Events, timers, effects and
 posts are stored in this form, so changing the result needs a new cluster version
 (protocol/rules.py).
@@ -78,6 +82,7 @@ def _has_nested_default(field: inspect.Field) -> bool:
 def _reduced(value: Any, info: inspect.Type) -> Any:
     """Reduce a value to its declared type. Returns the value itself if it has nothing to lose."""
     cls = value.__class__
+    # UNTOUCHED has the plain scalar types.
     if cls in UNTOUCHED or issubclass(cls, Enum) or isinstance(expanded(info), inspect.AnyType):
         return value
     if issubclass(cls, list | tuple | set | frozenset | deque):
@@ -124,6 +129,7 @@ def _record_for(cls: type, members: list[inspect.Type]) -> inspect.DataclassType
 
 
 def _reduced_record(value: Any, info: inspect.DataclassType) -> Any:
+    """Reduce a record, or a dict that stands for one, to the fields of its declared class."""
     types = {field.name: field.type for field in info.fields}
     if issubclass(value.__class__, dict):
         return {name: _reduced(item, types[name]) for name, item in value.items() if name in types}

@@ -38,7 +38,9 @@ EXPONENT_MAX = 100
 REMEDY = "to accept it, declare its type as Annotated[..., Unbounded]"
 FRACTIONAL = float, Decimal
 PLAIN = frozenset((int, str, bytes, bool, type(None)))
+"""The types that cannot hold an extreme number."""
 KEY_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
+"""The wrappers that a TypedDict allows around the type of a key."""
 
 
 @lru_cache(CLASSES_MAX)
@@ -46,7 +48,7 @@ def may_be_extreme(cls: type) -> bool:
     """Return whether messages of this class must be checked for extreme numbers."""
     if has_only_scalars(cls):  # msgspec takes long to describe a class.
         return any(field.type in FRACTIONAL for field in attrs.fields(cls))
-    if holds_any(cls):
+    if holds_any(cls):  # A field of type `Any` may hold any number.
         return bool(_checked_fields(cls))
     infos = (member.info for member in all_members(type_info(cls)))
     return any(scalar_class(info) in FRACTIONAL for info in infos) and bool(_checked_fields(cls))
@@ -88,14 +90,20 @@ def extreme_number(message: object) -> str | None:
     if found is None:
         return None
     path, number = found
-    is_finite = isinstance(number, Decimal) and number.is_finite()
-    wanted = f"have at most {EXPONENT_MAX} digits on each side of the point"
-    return f"`{path[1:]}` must {wanted if is_finite else 'be a finite number'}, not {number!s:.40}"
+    if isinstance(number, Decimal) and number.is_finite():
+        wanted = f"have at most {EXPONENT_MAX} digits on each side of the point"
+    else:
+        wanted = "be a finite number"
+    return f"`{path[1:]}` must {wanted}, not {number!s:.40}"
 
 
 def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
-    """Return the first extreme number in a value, and the names of the fields that lead to it. Only
-    the hint can tell that a dict is a TypedDict."""
+    """Return the path to the first extreme number in a value, such as ".order.price", and that
+    number. Return None if there is none.
+
+    `hint` is the value's annotation. It is needed because the fields of a TypedDict may be
+    `Unbounded` too, and only the hint can tell that a dict is a TypedDict.
+    """
     cls = cast("type[Any]", type(value))
     if cls in PLAIN or issubclass(cls, Flag):  # A flag is a collection that contains itself.
         return None
@@ -103,9 +111,11 @@ def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
         return ("", value) if _is_extreme(value) else None
     if hasattr(cls, "_field_defaults") or is_record(cls):  # The first is a NamedTuple.
         for name, declared in _checked_fields(cls).items():
-            found = _find(held := getattr(value, name), declared)
-            if found and not _is_same(held, _default(cls, name)):
-                return f".{name}{found[0]}", found[1]
+            field_value = getattr(value, name)
+            found = _find(field_value, declared)
+            if found and not _is_same(field_value, _default(cls, name)):
+                path, number = found
+                return f".{name}{path}", number
         return None
     if not issubclass(cls, Collection):
         return None
@@ -114,25 +124,28 @@ def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
     if is_typed_dict(hint):
         for name, declared in _checked_fields(hint).items():
             if found := _find(value.get(name), declared):
-                return f".{name}{found[0]}", found[1]
+                path, number = found
+                return f".{name}{path}", number
         return None
     # The hints repeat in step with the parts: key and value for a mapping, one for each position of
     # a tuple, or one for all items.
-    inner = [part for part in get_args(hint) if part is not ...] or [None]
+    part_hints = [argument for argument in get_args(hint) if argument is not ...] or [None]
     parts: Iterable[object] = chain.from_iterable(value.items()) if is_mapping else value
-    return next(filter(None, map(_find, parts, cycle(inner))), None)
+    return next(filter(None, map(_find, parts, cycle(part_hints))), None)
 
 
 def _container_in(hint: Any, is_mapping: bool) -> Any:
     """Return the only mapping among a hint's alternatives, or the only list, tuple or set. Returns
     None unless there is exactly one."""
-    found = [
-        choice
-        for choice in _alternatives(hint)
-        if (get_origin(choice) or is_typed_dict(choice))
-        and get_origin(choice) is not Literal
-        and is_mapping == (is_typed_dict(choice) or get_origin(choice) in (dict, Table))
-    ]
+    found: list[Any] = []
+    for choice in _alternatives(hint):
+        origin = get_origin(choice)
+        is_container = (origin or is_typed_dict(choice)) and origin is not Literal
+        if not is_container:
+            continue
+        is_mapping_hint = is_typed_dict(choice) or origin in (dict, Table)
+        if is_mapping_hint == is_mapping:
+            found.append(choice)
     return found[0] if len(found) == 1 else None
 
 
@@ -141,6 +154,7 @@ def _alternatives(hint: Any) -> Iterable[Any]:
     origin, parts = get_origin(hint), _parts(hint)
     if origin is Annotated or getattr(origin, "_name", None) in KEY_QUALIFIERS:
         return _alternatives(parts[0])
+    # A hint with parts but no origin is one of leftfold's own stand-ins (see `_parts`).
     if origin in (Union, UnionType) or (parts and origin is None):
         return (choice for part in parts for choice in _alternatives(part))
     return [hint]
@@ -163,6 +177,7 @@ def _is_same(value: object, default: object) -> bool:
 
 
 def _default(cls: type, name: str) -> object:
+    """Return the default of a field of a NamedTuple, an attrs class or a dataclass."""
     if not is_record(cls):
         return cast(Any, cls)._field_defaults.get(name)
     if attrs.has(cls):
@@ -189,11 +204,14 @@ def _checked_fields(cls: Any) -> dict[str, Any]:
 
 
 def _parts(hint: Any) -> Sequence[Any]:
+    """Return the hints directly inside a hint. leftfold replaces two kinds of hint by stand-ins,
+    which `get_args` cannot see into: a deque, defaultdict or Counter, and a union of classes."""
     if is_collection(hint):
         return [hint.plain]
     return hint.alternatives if is_tagged_union(hint) else get_args(hint)
 
 
 def _leaves(hint: Any) -> Iterable[object]:
+    """Return the innermost parts of a hint, including the metadata of `Annotated`."""
     parts = _parts(hint)
     return (leaf for part in parts for leaf in _leaves(part)) if parts else [hint]

@@ -17,9 +17,19 @@ The comparison descends through three methods of `FieldComparison`:
    each old alternative with the new one that would read its bytes.
 3. `_alternative` compares one such pair, and goes back to `types` for the items of a container, or
    to `fields` for a class.
+
+`split_type` gives three parts of a type:
+
+- Its *kind* is a word, such as "int", "list" or "class".
+- Its *argument* depends on the kind: the type of the items, the list of a tuple's types or of a
+  literal's values, or the name of a class or an enum.
+- Its *limits* are constraints such as "ge" and "max_length". They also hold "names" for a
+  NamedTuple, and "members" for an enum of tuples in a message, whose kind is "any".
+
+`where` is always the path of the field, for the text of a fault.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from math import inf
 from operator import ne
 from typing import Any
@@ -46,7 +56,8 @@ class Fault:
 
     problem: str
     breaks: bool = True
-    # What to do, if raising the version is not the only remedy.
+    # What to do, if raising the version is not the only remedy. It is the beginning of a sentence,
+    # which compatibility.py ends with the advice to raise the version.
     remedy: str = ""
     # The path of the field, if the problem is that it is gone.
     lost_field: str = ""
@@ -62,6 +73,7 @@ class FieldComparison:
 
     old: Schema
     new: Schema
+    # Whether a removed field counts as renamed if a new field could read its values.
     guesses_renames: bool = True
     # Pairs of classes that were compared, or are being compared. A class may contain itself.
     seen: set[tuple[str, str]] = Factory(set[tuple[str, str]])
@@ -72,37 +84,38 @@ class FieldComparison:
 
     # Fields
 
-    def fields(self, was: Schema, now: Schema, name: str, path: str = "") -> Iterator[Fault]:
-        """Yield the faults of a class's fields, and of the classes inside them. `was` and `now` are
-        the class's entries in the old and the new schema."""
-        before = {field["name"]: field for field in was["fields"]}
-        after = heirs_of(was, now)
-        inherited = {heir["name"] for heir in after.values()}
-        added = [field for field in now["fields"] if field["name"] not in inherited]
-        for field, held in before.items():
-            where = f"{path}{name}.{field}"
-            if field not in after:
-                heir = next(
-                    (candidate["name"] for candidate in added if self._may_be(held, candidate)),
-                    None,
-                )
-                if heir is None or not self.guesses_renames:
-                    yield Fault(
-                        f"{where} {DROPPED}",
-                        False,
-                        "if it was renamed or is still wanted,",
-                        lost_field=where,
-                    )
-                else:
-                    yield Fault(
-                        f"{where} is gone, and the new field {heir} has the same type, which "
-                        "looks like a rename",
-                        remedy=f'to keep the values, annotate {heir} with Was("{field}"); to drop '
-                        "them,",
-                        lost_field=where,
-                    )
+    def fields(
+        self, old_entry: Schema, new_entry: Schema, name: str, path: str = ""
+    ) -> Iterator[Fault]:
+        """Yield the faults of a class's fields, and of the classes inside them, given the class's
+        entries in the old and the new schema."""
+        old_fields = {field["name"]: field for field in old_entry["fields"]}
+        heirs = heirs_of(old_entry, new_entry)
+        heir_names = {heir["name"] for heir in heirs.values()}
+        added = [field for field in new_entry["fields"] if field["name"] not in heir_names]
+        for old_name, old_field in old_fields.items():
+            where = f"{path}{name}.{old_name}"
+            if old_name in heirs:
+                yield from self._field(old_field, heirs[old_name], where)
                 continue
-            yield from self._field(held, after[field], where)
+            likely_name = next(
+                (field["name"] for field in added if self._may_be(old_field, field)), None
+            )
+            if likely_name is None or not self.guesses_renames:
+                yield Fault(
+                    f"{where} {DROPPED}",
+                    breaks=False,
+                    remedy="if it was renamed or is still wanted,",
+                    lost_field=where,
+                )
+            else:
+                yield Fault(
+                    f"{where} is gone, and the new field {likely_name} has the same type, which "
+                    "looks like a rename",
+                    remedy=f'to keep the values, annotate {likely_name} with Was("{old_name}"); '
+                    "to drop them,",
+                    lost_field=where,
+                )
         for field in added:
             if not field["default"]:
                 yield Fault(
@@ -110,8 +123,8 @@ class FieldComparison:
                     "cannot be read",
                     remedy="give it a default, or",
                 )
-        for hook in now.get("hooks", ()):
-            if hook not in was.get("hooks", ()):
+        for hook in new_entry.get("hooks", ()):
+            if hook not in old_entry.get("hooks", ()):
                 problem = f"has a new initialization hook ({hook}), which may refuse old values"
                 yield Fault(f"{path}{name} {problem}", False)
 
@@ -120,25 +133,25 @@ class FieldComparison:
         comparison = evolve(self, seen=set(self.seen), compares_names=False)
         return not any(fault.breaks for fault in comparison.types(removed["type"], new["type"], ""))
 
-    def _field(self, before: Schema, after: Schema, where: str) -> Iterator[Fault]:
-        yield from self.types(before["type"], after["type"], where)
-        if before["default"] and not after["default"]:
+    def _field(self, old_field: Schema, new_field: Schema, where: str) -> Iterator[Fault]:
+        yield from self.types(old_field["type"], new_field["type"], where)
+        if old_field["default"] and not new_field["default"]:
             yield Fault(
                 f"{where} has lost its default, so data from before it was added cannot be read",
                 remedy="give it a default, or",
             )
-        if after.get("validator") and not before.get("validator"):
+        if new_field.get("validator") and not old_field.get("validator"):
             yield Fault(f"{where} has a validator now, which may refuse old values", False)
 
     # Types
 
     def types(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
         """Yield a fault wherever the new type rejects or misreads values of the old type."""
-        olds, news = alternatives(self.old, old), alternatives(self.new, new)
-        if len(olds) == len(news) == 1:
-            yield from self._alternative(olds[0], news[0], where)
+        old_types, new_types = alternatives(self.old, old), alternatives(self.new, new)
+        if len(old_types) == len(new_types) == 1:
+            yield from self._alternative(old_types[0], new_types[0], where)
             return
-        old_classes, new_classes = _classes(olds), _classes(news)
+        old_classes, new_classes = _classes(old_types), _classes(new_types)
         if len(old_classes) == 1 and len(new_classes) > 1:
             yield Fault(
                 f"{where} was {text_of(old)} and is now {text_of(new)}, whose values carry the "
@@ -146,128 +159,136 @@ class FieldComparison:
             )
             return
         pairs = list(self.pairs(old, new))
-        for old_type in olds:
-            other = next((reader for written, reader in pairs if written == old_type), None)
-            if other is None:
+        for old_type in old_types:
+            new_type = next((reader for written, reader in pairs if written == old_type), None)
+            if new_type is None:
                 yield _changed(where, old, new)
                 return
-            yield from self._alternative(old_type, other, where)
+            yield from self._alternative(old_type, new_type, where)
 
     def pairs(self, old: Type, new: Type) -> Iterator[tuple[Type, Type]]:
         """Yield each alternative of the old type, with the alternative of the new type that would
         read its bytes, if there is one."""
-        olds, news = alternatives(self.old, old), alternatives(self.new, new)
-        old_classes, new_classes = _classes(olds), _classes(news)
-        for old_type in olds:
+        old_types, new_types = alternatives(self.old, old), alternatives(self.new, new)
+        old_classes, new_classes = _classes(old_types), _classes(new_types)
+        for old_type in old_types:
+            # Only in a union of several classes does a value carry its class's name as a tag.
             is_tagged = len(old_classes) > 1 and old_type in old_classes.values()
-            other = (
-                new_classes.get(_tag(old_type)) if is_tagged else self._reader_of(old_type, news)
-            )
-            if other is not None:
-                yield old_type, other
+            if is_tagged:
+                reader = new_classes.get(_tag(old_type))
+            else:
+                reader = self._reader_of(old_type, new_types)
+            if reader is not None:
+                yield old_type, reader
 
-    def _reader_of(self, old_type: Type, news: list[Type]) -> Type | None:
-        """Return the alternative among `news` that would read the bytes of an old type, or None."""
-        groups = {group_of(self.new, other): other for other in news}
+    def _reader_of(self, old_type: Type, new_types: list[Type]) -> Type | None:
+        """Return the new alternative that would read the bytes of an old type, or None."""
+        by_group = {group_of(self.new, new_type): new_type for new_type in new_types}
         group = group_of(self.old, old_type)
-        reader = groups.get(group)
-        # Without an alternative for integers, a float or a Decimal can read one, but no other text.
+        reader = by_group.get(group)
+        # If no alternative is for integers, a float or a Decimal can read an integer. A Decimal is
+        # in the group "text", whose other types cannot.
         if reader is None and group == "number":
-            reader = groups.get("float", groups.get("text"))
+            reader = by_group.get("float", by_group.get("text"))
             if reader is not None and split_type(reader)[0] not in ("float", "Decimal"):
                 return None
         return reader
 
-    # `kind`, `inner` and `limits` are the old type's kind, arguments and limits (`split_type`).
-    # `other`, `others` and `wider` are those of the new type, whose limits may only be wider.
     def _alternative(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
         """Yield the faults between two types that are not unions."""
-        kind, inner, limits = split_type(old)
-        other, others, wider = split_type(new)
+        old_kind, old_argument, old_limits = split_type(old)
+        new_kind, new_argument, new_limits = split_type(new)
         changed = _changed(where, old, new)
-        match kind, other:
+        was_tuple_enum, is_tuple_enum = "members" in old_limits, "members" in new_limits
+        match old_kind, new_kind:
             case "class", "class":
-                if (inner, others) not in self.seen:
-                    self.seen.add((inner, others))
-                    was, now = self.old["classes"][inner], self.new["classes"][others]
-                    yield from self.fields(was, now, inner, f"{where}: ")
+                if (old_argument, new_argument) not in self.seen:
+                    self.seen.add((old_argument, new_argument))
+                    old_entry = self.old["classes"][old_argument]
+                    new_entry = self.new["classes"][new_argument]
+                    yield from self.fields(old_entry, new_entry, old_argument, f"{where}: ")
             case "enum", "enum":
-                faults = self._enum(inner, others, where)
+                faults = self._enum(old_argument, new_argument, where)
                 yield from (evolve(fault, is_about_names=True) for fault in faults)
-            case "any", "any" if self.is_message and "members" in limits and "members" in wider:
-                yield from self._enum(limits["members"], wider["members"], where)
-            case "any", "any" if self.is_message and ("members" in limits or "members" in wider):
+            case "any", "any" if self.is_message and was_tuple_enum and is_tuple_enum:
+                yield from self._enum(old_limits["members"], new_limits["members"], where)
+            case "any", "any" if self.is_message and (was_tuple_enum or is_tuple_enum):
                 yield changed
             case "literal", "literal":
-                if not all(_is_among(value, others) for value in inner):
+                if not all(_is_among(old_value, new_argument) for old_value in old_argument):
                     yield changed
             case "literal", "int" | "str":
-                if not all(_fits(value, other, wider) for value in inner):
+                if not all(_fits(old_value, new_kind, new_limits) for old_value in old_argument):
                     yield changed
             case (
                 ("list", "list")
                 | ("sequence", "sequence")
                 | ("set" | "frozenset", "set" | "frozenset" | "list" | "sequence")
             ):
-                if not within(limits, wider, other):
+                if not within(old_limits, new_limits, new_kind):
                     yield changed
-                yield from self.types(inner, others, where)
-            case "tuple", "tuple" if (
-                wider.get("min_length", len(others)) <= len(inner) <= len(others)
-            ):
-                names = wider.get("names", ())
-                if any(
-                    name in names and names.index(name) != at
-                    for at, name in enumerate(limits.get("names", ()))
-                ):
-                    # A NamedTuple's items are stored by position.
+                yield from self.types(old_argument, new_argument, where)
+            case "tuple", "tuple":
+                min_length = new_limits.get("min_length", len(new_argument))
+                if not min_length <= len(old_argument) <= len(new_argument):
+                    yield changed
+                    return
+                if self._misreads_names(old_limits.get("names", ()), new_limits.get("names", ())):
                     yield evolve(changed, is_about_names=True)
-                elif self.compares_names and any(map(ne, limits.get("names", ()), names)):
-                    yield evolve(changed, is_about_names=True)
-                for old_part, new_part in zip(inner, others, strict=False):
+                for old_part, new_part in zip(old_argument, new_argument, strict=False):
                     yield from self.types(old_part, new_part, where)
             case "tuple", "sequence":
-                length = {"min_length": len(inner), "max_length": len(inner)}
-                if not within(length, wider, other):
+                length = {"min_length": len(old_argument), "max_length": len(old_argument)}
+                if not within(length, new_limits, new_kind):
                     yield changed
-                for old_part in inner:
-                    yield from self.types(old_part, others, where)
+                for old_part in old_argument:
+                    yield from self.types(old_part, new_argument, where)
             case "dict", "dict":
-                if not within(limits, wider, other):
+                if not within(old_limits, new_limits, new_kind):
                     yield changed
-                (key, value), (other_key, other_value) = inner, others
-                yield from self.types(key, other_key, where)
-                yield from self.types(value, other_value, where)
+                (old_key, old_value), (new_key, new_value) = old_argument, new_argument
+                yield from self.types(old_key, new_key, where)
+                yield from self.types(old_value, new_value, where)
             case "int", "float":
                 exact = {"ge": -FLOAT_EXACT_MAX, "le": FLOAT_EXACT_MAX}
-                if not within(limits, exact, kind) or not within(limits, wider, kind, other):
+                is_exact = within(old_limits, exact, old_kind)
+                if not is_exact or not within(old_limits, new_limits, old_kind, new_kind):
                     yield changed
             case "int", "Decimal":
                 pass
-            # Two tuples get here only if their lengths did not fit above.
-            case _ if kind != other or kind == "tuple" or not within(limits, wider, kind):
-                yield changed
             case _:
-                pass
+                if old_kind != new_kind or not within(old_limits, new_limits, old_kind):
+                    yield changed
 
-    def _enum(self, old: str, new: str, where: str) -> Iterator[Fault]:
-        before, after = self.old["enums"][old], self.new["enums"][new]
-        for member, value in before.items():
-            if not _is_among(value, after.values()):
-                name = "" if member in after else f"{new.partition('~')[0]}.{member}"
+    def _misreads_names(self, old_names: Sequence[str], new_names: Sequence[str]) -> bool:
+        """Return whether an item of a NamedTuple would be read under a wrong name. Items are stored
+        by position, so no name may move. With `compares_names`, no name may change either."""
+        for position, name in enumerate(old_names):
+            if name in new_names and new_names.index(name) != position:
+                return True
+        return self.compares_names and any(map(ne, old_names, new_names))
+
+    def _enum(self, old_enum: str, new_enum: str, where: str) -> Iterator[Fault]:
+        """Yield the faults between two enums, given their names in the two schemas."""
+        old_members, new_members = self.old["enums"][old_enum], self.new["enums"][new_enum]
+        for member, value in old_members.items():
+            if not _is_among(value, new_members.values()):
+                class_name = new_enum.partition("~")[0]  # Without a suffix such as "~2".
+                lost_name = "" if member in new_members else f"{class_name}.{member}"
                 yield Fault(
-                    f"{where}: {old}.{member} ({value!r}) is gone",
+                    f"{where}: {old_enum}.{member} ({value!r}) is gone",
                     remedy="keep it, or",
-                    lost_member=name,
+                    lost_member=lost_name,
                 )
-            elif member in after and after[member] != value:
+            elif member in new_members and new_members[member] != value:
                 yield Fault(
-                    f"{where}: {old}.{member} was {value!r} and is now {after[member]!r}, so a "
-                    f"stored {value!r} would be read as another member",
+                    f"{where}: {old_enum}.{member} was {value!r} and is now "
+                    f"{new_members[member]!r}, so a stored {value!r} would be read as another "
+                    "member",
                     remedy="keep it, or",
                 )
-            elif self.compares_names and member not in after and type(value) is not str:
-                yield Fault(f"{where}: {old}.{member} ({value!r}) has another name")
+            elif self.compares_names and member not in new_members and type(value) is not str:
+                yield Fault(f"{where}: {old_enum}.{member} ({value!r}) has another name")
 
 
 def names_of(field: Schema) -> list[str]:
@@ -275,11 +296,11 @@ def names_of(field: Schema) -> list[str]:
     return [field["name"], *field.get("was", ())]
 
 
-def heirs_of(was: Schema, now: Schema) -> dict[str, Schema]:
+def heirs_of(old_entry: Schema, new_entry: Schema) -> dict[str, Schema]:
     """Return the fields of the new class that take the old fields' values, by the old fields'
     names."""
-    unclaimed = {field["name"]: field for field in now["fields"]}
-    old_names = [field["name"] for field in was["fields"]]
+    unclaimed = {field["name"]: field for field in new_entry["fields"]}
+    old_names = [field["name"] for field in old_entry["fields"]]
     heirs = {name: unclaimed.pop(name) for name in old_names if name in unclaimed}
     for field in unclaimed.values():
         for former in field.get("was", ()):
@@ -336,21 +357,22 @@ def _is_among(value: Any, values: Iterable[Any]) -> bool:
 def _fits(value: Any, kind: str, limits: Limits) -> bool:
     """Return whether a literal value belongs to this type."""
     if kind == "int":
-        own = {"ge": value, "le": value, "multiple_of": value}
-        return type(value) is int and within(own, limits, kind)
+        value_as_limits = {"ge": value, "le": value, "multiple_of": value}
+        return type(value) is int and within(value_as_limits, limits, kind)
     return type(value) is str and within(
         {"min_length": len(value), "max_length": len(value)}, limits, kind
     )
 
 
-def within(old: Limits, new: Limits, kind: str, other: str = "") -> bool:
-    """Return whether the new limits allow every value that the old ones did. `other` is the new
+def within(old: Limits, new: Limits, kind: str, new_kind: str = "") -> bool:
+    """Return whether the new limits allow every value that the old ones did. `new_kind` is the new
     kind, if it changed."""
     # For integers, an exclusive limit becomes an inclusive one by a step of 1.
-    step, others = int(kind == "int"), int((other or kind) == "int")
+    old_step = 1 if kind == "int" else 0
+    new_step = 1 if (new_kind or kind) == "int" else 0
     return (
-        _lower(old, step) >= _lower(new, others)
-        and _upper(old, step) <= _upper(new, others)
+        _lower(old, old_step) >= _lower(new, new_step)
+        and _upper(old, old_step) <= _upper(new, new_step)
         and old.get("min_length", 0) >= new.get("min_length", 0)
         and old.get("max_length", inf) <= new.get("max_length", inf)
         and ("multiple_of" not in new or _multiple(old.get("multiple_of"), new["multiple_of"]))
@@ -359,14 +381,16 @@ def within(old: Limits, new: Limits, kind: str, other: str = "") -> bool:
 
 
 def _lower(limits: Limits, step: int) -> tuple[float, bool]:
-    """Return the lower limit, and whether it is itself excluded."""
+    """Return the lower limit, and whether it is itself excluded. Of two such pairs, the greater is
+    the stricter."""
     if "gt" in limits:
         return (limits["gt"] + step, not step)
     return (limits.get("ge", -inf), False)
 
 
 def _upper(limits: Limits, step: int) -> tuple[float, bool]:
-    """Return the upper limit, and whether it is itself included."""
+    """Return the upper limit, and whether it is itself included. Of two such pairs, the lesser is
+    the stricter."""
     if "lt" in limits:
         return (limits["lt"] - step, bool(step))
     return (limits.get("le", inf), True)

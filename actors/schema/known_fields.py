@@ -3,8 +3,10 @@ handler would run without something that the sender meant.
 
 Three kinds of values may be dropped: those that the App lists as removed, the arguments that their
 caller has omitted, and the fields that a client only carries back from a reply, without knowing them.
-The last two have a mark (codec/default_marks.h). C decodes no message with an unknown field, so most
-requests never get here.
+The client *marks* the last two, by a special encoding of their names (codec/default_marks.h).
+
+Most requests never get here: they are decoded in C, which leaves a message with an unknown field to
+Python.
 """
 
 from collections.abc import Iterator
@@ -58,10 +60,11 @@ def known_values_only(route: Route, decode: Decode, removed: frozenset[str]) -> 
 
 @lru_cache(CLASSES_MAX)
 def _holds_records(message: type) -> bool:
+    """Return whether a message may hold a record besides itself, which counts as the first."""
     if has_only_scalars(message):  # msgspec takes long to describe a class.
         return False
     types = (member.info for member in all_members(type_info(message)))
-    return sum(isinstance(each, inspect.DataclassType) for each in types) > 1
+    return sum(isinstance(info, inspect.DataclassType) for info in types) > 1
 
 
 def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
@@ -69,17 +72,19 @@ def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
     body = bytes(body)  # A memoryview cannot be searched.
     # If the message encodes to what was sent, nothing was dropped. Most requests pass these
     # comparisons, which are far faster than the search below.
-    kept = _encoded_again(message)
-    if RUNNING_ENTRY.rules.carried_fields_ignored and kept == body:
+    reencoded = _encoded_again(message)
+    if RUNNING_ENTRY.rules.carried_fields_ignored and reencoded == body:
         return
     sent = decode_any(body)
     with suppress(TypeError, ValueError, OverflowError):
-        if kept is not None and decode_any(kept) == sent:
+        if reencoded is not None and decode_any(reencoded) == sent:
             return
     if MARK_START in body and RUNNING_ENTRY.rules.carried_fields_ignored:
+        # A name at any depth may have a mark. Each such name is decoded as "", and then skipped.
         unmarked = decode_with_object_keys(body, _decode_unless_marked)
-        yield from (each for each in unknown_fields(unmarked, type(message)) if each.name)
+        yield from (field for field in unknown_fields(unmarked, type(message)) if field.name)
         return
+    # Here only the names of the message's own arguments count as marked.
     omitted = _native.marked_names(body)
     passed = {name: value for name, value in sent.items() if name not in omitted}
     yield from unknown_fields(passed, type(message))
@@ -99,7 +104,7 @@ def _decode_unless_marked(scalar: bytes) -> object:
 
 def _may_be_dropped(unknown: UnknownField, route: Route, removed: frozenset[str]) -> bool:
     owners = [unknown.owner.__name__]
-    if not unknown.path:
+    if not unknown.path:  # It is an argument, which `removed` may list under its method.
         owners.append(route.method.name)
     is_removed = any(f"{owner}.{unknown.name}" in removed for owner in owners)
     # An attrs class without slots is sent with all that its instance has cached.

@@ -48,10 +48,13 @@ def _names_in_use(schema: Schema) -> Iterator[str]:
     for message in schema["messages"].values():
         if message.get("taken", {}).get("kind") == "on_timer":
             yield message["taken"]["method"]
-    # Of two classes with the same name, one may lose a field that the other keeps.
+    # Of two classes with the same name, one may lose a field that the other keeps. So a part is in
+    # use only if all classes of that name have it. The schema calls the second class "Name~2".
     common: dict[str, set[str]] = {}
     for key, parts in _parts_by_class(schema):
-        common.setdefault(key.partition("~")[0], parts).intersection_update(parts)
+        class_name = key.partition("~")[0]
+        shared_parts = common.setdefault(class_name, parts)
+        shared_parts.intersection_update(parts)
     yield from (f"{owner}.{part}" for owner, parts in common.items() for part in parts)
 
 

@@ -58,22 +58,20 @@ def resp_commands_of(
     messages: Mapping[str, type], route_for: Callable[[type], Route]
 ) -> dict[str, RespCommand]:
     """Return the RESP commands of an App, by upper-case name."""
-    verbs: dict[str, RespCommand] = {}
+    commands: dict[str, RespCommand] = {}
     for written, message in messages.items():
-        verb = _resp_command(written, message, route_for)
-        if verb.name in verbs:
+        command = _resp_command(written, message, route_for)
+        if command.name in commands:
             raise DefinitionError(f"resp={written!r}: there are two of that name")
-        verbs[verb.name] = verb
-    return verbs
+        commands[command.name] = command
+    return commands
 
 
 def _resp_command(written: str, message: type, route_for: Callable[[type], Route]) -> RespCommand:
     where = f"resp={written!r}"
     name = written.upper()
-    if (
-        not (name.isascii() and name.isprintable() and 0 < len(name) <= NAME_BYTES_MAX)
-        or " " in name
-    ):
+    is_one_word = name.isascii() and name.isprintable() and " " not in name
+    if not is_one_word or not 0 < len(name) <= NAME_BYTES_MAX:
         raise DefinitionError(
             f"{where}: a name is one word of 1 to {NAME_BYTES_MAX} ASCII characters"
         )
@@ -101,7 +99,8 @@ def _resp_command(written: str, message: type, route_for: Callable[[type], Route
                 "use str, bytes, int, float, bool or an Enum, or give it a default"
             )
         fields.append((field.name, kind))
-        required += field.default is attrs.NOTHING
+        if field.default is attrs.NOTHING:
+            required += 1
     if len(fields) > FIELDS_MAX:
         raise DefinitionError(f"{where}: a command has at most {FIELDS_MAX} arguments and a key")
     return RespCommand(name, route, KINDS[route.actor.key], tuple(fields), required)

@@ -2,6 +2,14 @@
 
 The App (app.py) builds the routes from its classes and passes them to the schema, the RESP commands
 and the machine, so none of those depends on the App.
+
+- `encode_key` and `decode_key` convert the keys of actors.
+- `ActorType` describes an actor class: its keys, its events and who receives them, and its codecs.
+- `Route` joins a message class to its method, and `reply_types` finds the classes of its replies.
+- `known_fields_only` makes a command's decoder refuse unknown fields.
+
+A *guard* is an `allow=` option, and a *page* is a web client. A *graph* is the stored form of an
+actor with shared or undeclared objects. Any other actor is stored as a tree, in plain msgpack.
 """
 
 from __future__ import annotations
@@ -295,6 +303,8 @@ def reply_types(message: type) -> tuple[type, ...]:
     A method without message classes, or an effect without an id, may declare any type. Its value
     then travels in a *box*, a generated message with one field (message.py).
     """
+    # `__box__` is the box that an earlier call has made, and `__returns__` is the return annotation
+    # of the method from which the message class was generated.
     if "__box__" in vars(message):
         return (vars(message)["__box__"],)
     declared = [
@@ -304,9 +314,9 @@ def reply_types(message: type) -> tuple[type, ...]:
     ]
     hint = vars(message).get("__returns__", declared[0] if declared else None)
     can_box = "__returns__" in vars(message) or (is_effect(message) and message_names(message))
-    module = getattr(sys.modules.get(message.__module__), "__dict__", {})
+    module_globals = getattr(sys.modules.get(message.__module__), "__dict__", {})
     try:
-        hint = referent(hint, module | type_parameters(message))
+        hint = referent(hint, module_globals | type_parameters(message))
         # Do not look through an alias if a box is possible: existing logs have such replies in
         # boxes.
         parts = _alternatives(hint, through_aliases=not can_box)
@@ -316,28 +326,28 @@ def reply_types(message: type) -> tuple[type, ...]:
             f"{message.__qualname__}: the reply {name} is not defined at module level"
         ) from error
     replies = tuple(NoneType if part is None else part for part in parts)
-    # `wrong` has the replies that are no message classes, and `named` the message classes that have
-    # no id of their own. A wrong reply, or several named ones, need a box, or else are an error.
-    wrong = [
+    # A reply that is no message class needs a box, and so do several message classes without ids of
+    # their own. If no box is possible, both are errors.
+    non_messages = [
         reply
         for reply in replies
         if reply is not NoneType and not (isinstance(reply, type) and is_message(reply))
     ]
-    named = [
+    without_ids = [
         reply
         for reply in replies
-        if reply not in wrong and reply is not NoneType and message_id(reply) is None
+        if reply not in non_messages and reply is not NoneType and message_id(reply) is None
     ]
-    # Clients distinguish replies by id, and treat an unknown id as the one named reply.
-    is_ambiguous = len(named) > 1 and not is_effect(message)
-    if not wrong and not is_ambiguous:
+    # Clients distinguish replies by id, and take an unknown id for the one class that has none.
+    is_ambiguous = len(without_ids) > 1 and not is_effect(message)
+    if not non_messages and not is_ambiguous:
         return replies
     if can_box:
         message.__box__ = box_of(message, hint)  # type: ignore[attr-defined]
         return reply_types(message)
-    if wrong:
+    if non_messages:
         raise DefinitionError(
-            f"{message.__qualname__}: a reply is a @message class or None, not {wrong[0]!r}"
+            f"{message.__qualname__}: a reply is a @message class or None, not {non_messages[0]!r}"
         )
     raise DefinitionError(
         f"{message.__qualname__}: give its reply classes ids, as in @message(id=...); at most one "
@@ -364,7 +374,8 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
     that its caller has omitted, and that only holds its default."""
     fields = attrs.fields(message)
     names = frozenset(field.name for field in fields)
-    # If each field is required, a map of that length has no room for another.
+    # If each field is required, a decodable map with just that many entries has no room for an
+    # unknown field. `full_head` is the first byte of such a map.
     are_required = all(f.init and f.default is attrs.NOTHING and f.alias == f.name for f in fields)
     full_head = bytes([FIXMAP | len(names)]) if are_required and len(names) < 16 else None
     names = names.union(*former_names_of(message).values())
@@ -372,7 +383,10 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
     def decode_known(body: bytes) -> Any:
         decoded = decode(body)
         # Decode the names that were sent, unless the map's first byte shows that all are known.
-        if body[:1] != full_head and not names.issuperset(sent := _decode_names(body)):
+        if body[:1] == full_head:
+            return decoded
+        sent = _decode_names(body)
+        if not names.issuperset(sent):
             unknown = sent.keys() - names
             if RUNNING_ENTRY.rules.unknown_defaults_ignored:
                 unknown -= _native.marked_names(body)

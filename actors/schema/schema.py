@@ -73,10 +73,10 @@ def schema_of(
     and `results` as (actor type, message)."""
     classes = [*message_classes.values(), *(actor.cls for actor in actor_types.values())]
     infos = _type_infos(tuple(classes))
-    described = Description()
+    description = Description()
     messages: dict[str, Any] = {}
     for id, cls in sorted(message_classes.items()):
-        entry = _head(cls, message_versions(cls)) | described.body(infos[cls])
+        entry = _head(cls, message_versions(cls)) | description.body(infos[cls])
         if is_boxed(cls):
             entry["boxed"] = True
         if id in routes:
@@ -93,19 +93,19 @@ def schema_of(
         actors[str(id)] = {
             **_head(actor.cls, actor.versions),
             "key": actor.key.__name__,
-            **described.body(infos[actor.cls]),
+            **description.body(infos[actor.cls]),
             "emits": sorted(actor.emits[event] for event in listed),
             **({"keyless": True} if actor.is_keyless else {}),
         }
-        if awaited := [message for actor_type, message in results if actor_type == id]:
-            actors[str(id)]["results"] = sorted(awaited)
+        if result_ids := [message for actor_type, message in results if actor_type == id]:
+            actors[str(id)]["results"] = sorted(result_ids)
     return {
         "format": FORMAT,
         "app": app,
         "messages": messages,
         "actors": actors,
-        "classes": described.classes,
-        "enums": described.enums,
+        "classes": description.classes,
+        "enums": description.enums,
         **({"ids": dict(ids)} if ids else {}),
     }
 
@@ -177,9 +177,14 @@ class Description:
                 entry["validator"] = True
             fields.append(entry)
         body: dict[str, Any] = {"fields": fields}
-        # The hooks of an attrs class, none for a pydantic model, or else that of a dataclass.
-        names = HOOKS if attrs.has(cls) else () if is_model(cls) else ("__post_init__",)
-        if hooks := [hook for hook in names if hasattr(cls, hook)]:
+        hook_names: tuple[str, ...]
+        if attrs.has(cls):
+            hook_names = HOOKS
+        elif is_model(cls):  # A pydantic model.
+            hook_names = ()
+        else:
+            hook_names = ("__post_init__",)
+        if hooks := [hook for hook in hook_names if hasattr(cls, hook)]:
             body["hooks"] = hooks
         return body
 
@@ -227,11 +232,13 @@ class Description:
             case _:
                 raise AssertionError(f"a field of type {info!r} passed the checks")
 
-    def _enum(self, cls: type[Enum], written: Callable[[Any], object] = lambda value: value) -> str:
+    def _enum(
+        self, cls: type[Enum], stored_form: Callable[[Any], object] = lambda value: value
+    ) -> str:
         name, is_new = self._name(cls, cls.__name__, self.enums)
         if is_new:
             members = cls.__members__.items()
-            self.enums[name] = {member: written(constant.value) for member, constant in members}
+            self.enums[name] = {member: stored_form(constant.value) for member, constant in members}
         return name
 
     def _class(self, info: msgspec.inspect.DataclassType) -> str:
@@ -252,12 +259,12 @@ class Description:
         known = self._names.get(cls)
         if known is not None:
             return known, False
-        number, free = 2, name
-        while free in taken:
-            free = f"{name}~{number}"
+        number, unique_name = 2, name
+        while unique_name in taken:
+            unique_name = f"{name}~{number}"
             number += 1
-        self._names[cls] = free
-        return free, True
+        self._names[cls] = unique_name
+        return unique_name, True
 
 
 def _canonical(value: object) -> bytes:

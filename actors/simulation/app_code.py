@@ -1,6 +1,10 @@
 """What a simulation learns from an App's code: the lines that have run, the constants and
 comparisons in a handler, and whether it would ever end.
 
+A simulation searches for bugs by running many *histories*, which are sequences of commands and
+other steps. `Lines` traces the handlers while they run, and the search prefers steps that run new
+lines: those lines *guide* it. `Code` reads the handlers' bytecode, to find values worth sending.
+
 The same seed must give the same histories, whatever the process has run before. So only lines in
 the modules that define handlers guide the search: other modules may keep state from earlier runs.
 For the same reason, the lines of a cached function and of whatever it calls do not guide the
@@ -63,11 +67,11 @@ class Lines:
         returns."""
         self._count = 0
         functions = [function for app in apps if app for function in _handlers_of(app)]
-        handlers = {id(function.__code__) for function in functions}
-        modules = {function.__module__ for function in functions}
-        # The modules whose globals the handlers use. Unlike `modules`, this includes the module of
-        # a decorator's wrapper, which must not be classed as a library.
-        homes = {function.__globals__.get("__name__") for function in functions}
+        handler_code_ids = {id(function.__code__) for function in functions}
+        handler_modules = {function.__module__ for function in functions}
+        # The modules whose globals the handlers use. Unlike `handler_modules`, this includes the
+        # module of a decorator's wrapper, which must not be classed as a library.
+        wrapper_modules = {function.__globals__.get("__name__") for function in functions}
         libraries: set[str | None] = set()
 
         def tracer(*sets: set[Line]) -> TraceFunction:
@@ -92,29 +96,29 @@ class Lines:
         #
         # - `guiding` in a handler, and in an uncached function of a handler's module that a guiding
         #   frame has called;
-        # - `other` in the rest of those modules, and in the App's other modules while a traced
+        # - `recording` in the rest of those modules, and in the App's other modules while a traced
         #   frame runs;
         # - nothing in a library.
-        guiding, other = tracer(self.reached, self.path), tracer(self.reached)
+        guiding, recording = tracer(self.reached, self.path), tracer(self.reached)
 
         def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
             """Choose the trace function of a new frame, or None if the frame is not the App's."""
             # Most calls end here. `id` and `f_code` are slow, since they run the audit hooks.
             if (module := frame.f_globals.get("__name__")) in libraries:
                 return None
-            names, caller = frame.f_globals, frame.f_back
-            if id(frame.f_code) in handlers:
+            namespace, caller = frame.f_globals, frame.f_back
+            if id(frame.f_code) in handler_code_ids:
                 self._outermost = self._outermost or frame
                 return guiding
-            if module not in modules:
-                if _is_app_module(names):
-                    return other if self._outermost else None
-                if module not in homes:
+            if module not in handler_modules:
+                if _is_app_module(namespace):
+                    return recording if self._outermost else None
+                if module not in wrapper_modules:
                     libraries.add(module)
                 return None
             self._outermost = self._outermost or frame
-            is_cached = hasattr(names.get(frame.f_code.co_name), "cache_info")
-            return guiding if caller and caller.f_trace is guiding and not is_cached else other
+            is_cached = hasattr(namespace.get(frame.f_code.co_name), "cache_info")
+            return guiding if caller and caller.f_trace is guiding and not is_cached else recording
 
         self._on_call = on_call
 
@@ -141,13 +145,14 @@ class Code:
     ) -> None:
         self._catalogs = catalogs or {}
         self._reachable = _reachable_functions(functions, self._catalogs)
+        """The code object and the globals of each function that may run."""
         self._parts: dict[Route, Code] = {}
         self.names = {name for code, _ in self._reachable for name in code.co_names}
         """The names of all globals and attributes that the code mentions."""
         found = [
             value
-            for code, names in self._reachable
-            for value in _values_in(code, names, actor, set())
+            for code, namespace in self._reachable
+            for value in _values_in(code, namespace, actor, set())
         ]
         self.constants: dict[type, list[Any]] = {cls: [] for cls in CONSTANT_TYPES}
         """The literals and the global constants in the code, by type and in order."""
@@ -155,10 +160,13 @@ class Code:
             self.constants[cls].append(value)
         for values in self.constants.values():
             values.sort()
-        found += (value for each in self._reachable for value in times_written_in(*each))
+        for code, namespace in self._reachable:
+            found += times_written_in(code, namespace)
         self.durations = sorted({value for value in found if type(value) is timedelta})
         """The app's durations, both named constants and literals."""
-        self.moments = sorted({as_moment(at) for at in found if type(at) in (date, datetime)})
+        self.moments = sorted(
+            {as_moment(value) for value in found if type(value) in (date, datetime)}
+        )
         """The app's dates and times, both named constants and literals."""
 
     @classmethod
@@ -179,7 +187,9 @@ class Code:
     def may_loop_in_c(self) -> bool:
         """Whether the code may reach something like `set(range(n))` or `2 ** n`, which nothing
         could stop for a huge n."""
-        return not LOOPS_IN_C.isdisjoint(self.names) or any(
+        if LOOPS_IN_C & self.names:
+            return True
+        return any(
             operation.argrepr in ("**", "**=") and operand.opname not in LOADS_CONSTANT
             for code, _ in self._reachable
             for operand, operation in pairwise(dis.get_instructions(code))
@@ -199,8 +209,9 @@ class Code:
     def may_never_end(self) -> bool:
         """Whether the code has a loop that is not over a collection."""
         for code, _ in self._reachable:
-            by_offset = {at.offset: at for at in dis.get_instructions(code)}
-            for jump in (at for at in by_offset.values() if "JUMP_BACKWARD" in at.opname):
+            by_offset = {op.offset: op for op in dis.get_instructions(code)}
+            for jump in (op for op in by_offset.values() if "JUMP_BACKWARD" in op.opname):
+                # A `for` loop jumps back to FOR_ITER, and a `while` loop to something else.
                 if by_offset[jump.argval].opname != "FOR_ITER":
                     return True
         return self.may_loop_in_c
@@ -214,16 +225,16 @@ class Code:
     def keys(self) -> dict[str, list[Any]]:
         """The constant keys in calls such as `Bank.at("main")`, by the name of the class."""
         found: dict[str, set[Any]] = {}
-        for code, names in self._reachable:
-            loads = [at for at in dis.get_instructions(code) if at.opname != "PUSH_NULL"]
+        for code, namespace in self._reachable:
+            ops = [op for op in dis.get_instructions(code) if op.opname != "PUSH_NULL"]
             # Look for three instructions in a row: load a class, get `at` or `exists`, load the
             # key.
-            for cls, method, argument in zip(loads, loads[1:], loads[2:], strict=False):
+            for cls, method, argument in zip(ops, ops[1:], ops[2:], strict=False):
                 if cls.opname != "LOAD_GLOBAL" or method.argval not in ("at", "exists"):
                     continue
                 key: object = None
                 if argument.opname == "LOAD_GLOBAL":
-                    key = names.get(argument.argval)
+                    key = namespace.get(argument.argval)
                 elif argument.opname in LOADS_CONSTANT:
                     key = argument.argval
                 if type(key) in (str, int):
@@ -237,25 +248,27 @@ class Code:
         This is an estimate: it lists the other names and the nonzero integers on any line that has
         a comparison or a subtraction.
         """
-        found: dict[str, dict[str | int, None]] = {}
-        for code, names in self._reachable:
+        found: dict[str, dict[str | int, None]] = {}  # The inner dicts are ordered sets.
+        for code, namespace in self._reachable:
+            # An instruction's first position is its line number.
             by_line = groupby(
-                dis.get_instructions(code), lambda at: at.positions and at.positions[0]
+                dis.get_instructions(code), lambda op: op.positions and op.positions[0]
             )
             for line in (list(instructions) for _, instructions in by_line):
-                if not any(at.opname == "COMPARE_OP" or at.argrepr == "-" for at in line):
+                if not any(op.opname == "COMPARE_OP" or op.argrepr == "-" for op in line):
                     continue
-                attributes = [at.argval for at in line if at.opname == "LOAD_ATTR"]
-                for at in line:  # One instruction may load two variables.
-                    attributes += (
-                        at.argrepr.split(", ") if at.opname.startswith("LOAD_FAST") else ()
-                    )
-                values = [names.get(at.argval) for at in line if at.opname == "LOAD_GLOBAL"]
-                values += [at.argval for at in line if at.opname in LOADS_CONSTANT]
-                others = [*attributes, *(value for value in values if type(value) is int and value)]
-                for name in attributes:
-                    found.setdefault(name, {}).update((at, None) for at in others if at != name)
-        return {name: list(others) for name, others in found.items()}
+                names = [op.argval for op in line if op.opname == "LOAD_ATTR"]
+                for op in line:
+                    if op.opname.startswith("LOAD_FAST"):
+                        names += op.argrepr.split(", ")  # One instruction may load two variables.
+                values = [namespace.get(op.argval) for op in line if op.opname == "LOAD_GLOBAL"]
+                values += [op.argval for op in line if op.opname in LOADS_CONSTANT]
+                integers = [value for value in values if type(value) is int and value]
+                operands = [*names, *integers]
+                for name in names:
+                    compared = found.setdefault(name, {})
+                    compared.update((operand, None) for operand in operands if operand != name)
+        return {name: list(compared) for name, compared in found.items()}
 
     def lines_outside(self, reached: set[Line]) -> list[Line]:
         """Return the lines that were not reached, in order. Cached functions are left out, since
@@ -263,8 +276,8 @@ class Code:
         return sorted(
             {
                 (code.co_filename, number)
-                for code, names in self._reachable
-                if not hasattr(names.get(code.co_name), "cache_info")
+                for code, namespace in self._reachable
+                if not hasattr(namespace.get(code.co_name), "cache_info")
                 for _, _, number in code.co_lines()
                 if number and number != code.co_firstlineno
             }
@@ -295,15 +308,16 @@ def _reachable_functions(
     """Return the code and the globals of these functions, and of each function of the app that they
     may call. Calls are matched by name alone."""
     found = [(function.__code__, function.__globals__) for function in functions]
-    modules = {id(names): names for _, names in found}
+    modules = {id(namespace): namespace for _, namespace in found}
     module_ids = tuple(modules)
     if module_ids not in catalogs:
         catalogs[module_ids] = _functions_by_name(list(modules.values()))
+    # Each name is popped from this copy when it is first met, so that recursion ends.
     by_name = catalogs[module_ids].copy()
-    for code, names in found:  # The list grows during the loop.
-        found += [(inner, names) for inner in code.co_consts if isinstance(inner, CodeType)]
+    for code, namespace in found:  # The list grows during the loop.
+        found += [(inner, namespace) for inner in code.co_consts if isinstance(inner, CodeType)]
         for name in code.co_names:
-            found += [(each.__code__, each.__globals__) for each in by_name.pop(name, ())]
+            found += [(callee.__code__, callee.__globals__) for callee in by_name.pop(name, ())]
     return found
 
 
@@ -311,16 +325,16 @@ def _functions_by_name(modules: list[dict[str, Any]]) -> dict[str, list[Function
     """Collect, by name, the functions and methods in these globals and in the app's modules that
     they import."""
     by_name: dict[str, list[FunctionType]] = {}
-    seen = {id(names): names for names in modules}
-    waiting = [item for names in seen.values() for item in names.items()]
+    seen = {id(namespace): namespace for namespace in modules}
+    waiting = [item for namespace in seen.values() for item in namespace.items()]
     classes: set[type] = set()
 
-    def enter(names: dict[str, Any]) -> bool:
+    def enter(namespace: dict[str, Any]) -> bool:
         """Queue a module's globals, if the module is the app's. Return whether it is searched."""
-        if id(names) not in seen and _is_app_module(names):
-            seen[id(names)] = names
-            waiting.extend(names.items())
-        return id(names) in seen
+        if id(namespace) not in seen and _is_app_module(namespace):
+            seen[id(namespace)] = namespace
+            waiting.extend(namespace.items())
+        return id(namespace) in seen
 
     while waiting:
         name, value = waiting.pop()
@@ -342,10 +356,10 @@ def _functions_by_name(modules: list[dict[str, Any]]) -> dict[str, list[Function
     return by_name
 
 
-def _is_app_module(names: dict[str, Any]) -> bool:
+def _is_app_module(namespace: dict[str, Any]) -> bool:
     """Whether these globals belong to neither leftfold nor a library."""
-    package = str(names.get("__name__")).partition(".")[0]
-    is_installed = "-packages" in str(names.get("__file__"))
+    package = str(namespace.get("__name__")).partition(".")[0]
+    is_installed = "-packages" in str(namespace.get("__file__"))
     return package != "leftfold" and package not in sys.stdlib_module_names and not is_installed
 
 
@@ -365,19 +379,19 @@ def callers_named_by(route: Route) -> list[str]:
     return sorted(name for name in names if len(name) <= CONSTANT_LENGTH_MAX)
 
 
-def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -> Iterator[Any]:
+def _values_in(value: Any, namespace: dict[str, Any], actor: type, seen: set[Any]) -> Iterator[Any]:
     """Yield the constants in a function, a code object or a collection. A name in the code is
-    looked up in the globals (`names`) and then in the actor's class, and searched too."""
+    looked up in the globals (`namespace`) and then in the actor's class, and searched too."""
     parts: list[Any] = []
     if is_opaque(value):
         return
-    if isinstance(value, FunctionType) and value.__globals__ is names:
+    if isinstance(value, FunctionType) and value.__globals__ is namespace:
         parts = [value.__code__]
     elif isinstance(value, CodeType) and value not in seen:
         seen.add(value)
-        named = (names.get(name, vars(actor).get(name)) for name in value.co_names)
-        loads = (at for at in dis.get_instructions(value) if at.opname in LOADS_CONSTANT)
-        parts = [*(at.argval for at in loads), *named]
+        named = (namespace.get(name, vars(actor).get(name)) for name in value.co_names)
+        loads = (op for op in dis.get_instructions(value) if op.opname in LOADS_CONSTANT)
+        parts = [*(op.argval for op in loads), *named]
     elif isinstance(value, tuple | frozenset):
         parts = list(cast(tuple[Any, ...], value))
     # Only its strings are taken, since a mutable container may hold itself.
@@ -386,4 +400,4 @@ def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -
     else:
         yield value
     for part in parts:
-        yield from _values_in(part, names, actor, seen)
+        yield from _values_in(part, namespace, actor, seen)

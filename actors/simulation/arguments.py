@@ -19,9 +19,16 @@ estimates the command's *promise*: how likely it is to reveal something new.
 Each choice adds facts to the situation (`_note`). The bare numbers beside the sources are their
 initial weights, which matter only relative to each other.
 
-A description of an actor (survey.py) has its scalars in `values`, by type and by the path of their
-field. Its `roles` tell for each scalar where the actor holds it, and its `sizes` are the numbers to
-compare with.
+These terms come from other files:
+
+- A *history* is one sequence of steps, and the `Run` (run.py) is the history being taken.
+- A `Description` of an actor (survey.py) has its scalars in `values`, by type and by the path of
+  their field. Its `roles` tell for each scalar where the actor holds it, its `sizes` are the
+  numbers that the code compares, and its `kind` is a coarse summary of its state. ABSENT describes
+  an actor that does not exist.
+- A `Tally` (guidance.py) counts the tries and the successes with one fact or one source.
+- Some histories have *extremes*: they also send values at the edges of their types (edges.py).
+- CALLERS is the default list of callers. Any other list is the user's, and is not added to.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -83,7 +90,9 @@ class Arguments:
     ) -> None:
         self._run, self._guide, self._values, self._app_code = run, guide, values, code
         self._rng, self._has_extremes, self._callers = rng, has_extremes, values.callers
-        self._classes = [each for each in run.setup.app.actor_types.values() if not each.is_keyless]
+        self._classes = [
+            actor for actor in run.setup.app.actor_types.values() if not actor.is_keyless
+        ]
         # How many keys this history makes up for each class.
         self._keys_count = rng.choice((1, 2, 2, 3, 3))
         # The probability of choosing the most recently used value or actor.
@@ -99,7 +108,9 @@ class Arguments:
         # The rest describes the command that is being made, and `candidate` resets it. `_sources`
         # has the tallies of the sources that were drawn from, and `_chosen` the key and the
         # arguments so far.
-        self._name, self._code, self._number_max = "", code, 0
+        self._name = ""
+        self._code = code  # Only the part that the command's handler and guard may reach.
+        self._number_max = 0
         self._situation: list[Tally] = []
         self._sources: list[Tally] = []
         self._chosen: list[Any] = []
@@ -109,21 +120,23 @@ class Arguments:
         """Draw `count` commands and queries, mostly promising ones for actors that were used
         recently. `routes` gives each route's weight."""
         classes = {route.actor.name: route.actor for route in routes}
-        targets = {name: self._targets(actor) for name, actor in classes.items()}
+        targets = {name: self._targets(actor_type) for name, actor_type in classes.items()}
         options: list[tuple[Route, Key | None]] = []
         weights: list[float] = []
         for route, share in routes.items():
-            name, is_explicit = route.message.__qualname__, route.actor.is_created_explicitly
-            for key, actor, weight, promises in targets[route.actor.name]:
-                # The machine refuses to create an actor that exists, and refuses any other command
-                # for an actor that has yet to be created.
-                if is_explicit and route.method.creates == (key is not None):
+            name = route.message.__qualname__
+            for key, described, weight, promises in targets[route.actor.name]:
+                # If a class has a command that creates its actors, the machine refuses that command
+                # for an actor that exists, and refuses any other command for one that does not.
+                exists = key is not None
+                if route.actor.is_created_explicitly and route.method.creates == exists:
                     promise = FUTILE
                 elif (promise := promises.get(name)) is None:
-                    promise = promises[name] = self._guide.promise(name, actor)
+                    promise = promises[name] = self._guide.promise(name, described)
                 options.append((route, key))
                 weights.append(share * weight * promise)
-        return [self.candidate(*option) for option in self._rng.choices(options, weights, k=count)]
+        drawn = self._rng.choices(options, weights, k=count)
+        return [self.candidate(route, key) for route, key in drawn]
 
     def remember(self, step: Ask) -> None:
         """Note the values of a command that has succeeded."""
@@ -136,6 +149,7 @@ class Arguments:
                 proven[value] = None
             return value
 
+        # `replace` calls `note` for each scalar in the message. Its result is not needed here.
         self._values.replace(step.message.__class__, step.message, note)
         self._seen.update((step.key, step.caller))
 
@@ -187,14 +201,22 @@ class Arguments:
         """Choose some actors of a class as targets. The key None stands for a new actor."""
         keys = self.existing_keys(actor)
         # The weight of a new actor, which falls as the class gets more actors.
-        weight = 1 if not keys else 0.5 if len(keys) < self._keys_count else 0.2 / len(keys)
+        if not keys:
+            weight = 1
+        elif len(keys) < self._keys_count:
+            weight = 0.5
+        else:
+            weight = 0.2 / len(keys)
         if any(key in keys for key in self._app_code.keys.get(actor.name, ())):
             weight /= 10  # The actor with a constant key is probably the only one that matters.
         targets: list[Target] = [(None, ABSENT, weight, self._guide.absent_promises)]
-        # The targets are the two most recently touched actors, newest first, and a random one.
-        for at, key in enumerate(keys and [*keys[:-3:-1], self._rng.choice(keys)]):
+        if not keys:
+            return targets
+        # Add the two most recently touched actors, newest first, and a random one.
+        for rank, key in enumerate([*reversed(keys[-2:]), self._rng.choice(keys)]):
             described = self._run.described(actor.name, key)
-            targets.append((key, described, 1 - self._focus if at else 1, described.promises))
+            weight = 1 if rank == 0 else 1 - self._focus
+            targets.append((key, described, weight, described.promises))
         return targets
 
     def candidate(
@@ -211,31 +233,28 @@ class Arguments:
             if keeps(value) or value.__class__ not in LEAVES:
                 self._note_argument(name, value)
                 return value
-            return self._argument(self._rng.choice(self._values.pool(value.__class__)), name, notes)
+            default = self._rng.choice(self._values.pool(value.__class__))
+            return self._argument(default, name, notes)
 
-        self._name, self._code = route.message.__qualname__, self._app_code.of_route(route)
-        self._situation, self._sources, self._chosen, self._actors = [], [], [], [ABSENT]
-        outcomes, self._number_max = self._guide.outcomes.get(route.message, Tally()), NUMBER_MAX
-        if self._app_code.may_loop_in_c and (outcomes.successes or outcomes.tries < HARD_REFUSALS):
-            self._number_max = LOOP_MAX if self._code.may_loop_in_c else STORED_LOOP_MAX
+        self._name = route.message.__qualname__
+        self._code = self._app_code.of_route(route)
+        self._situation = []
+        self._sources = []
+        self._chosen = []
+        self._actors = [ABSENT]
+        self._number_max = self._number_limit(route)
         key = self._new_key(route.actor) if key is None else key
         target = self._run.described(route.actor.name, key)
-        self._actors, self._chosen = [target], [key]
-        # The outcome may depend on other actors whose keys the target holds, so their kinds and
-        # sizes belong to the situation.
-        for actor in self._classes:
-            if actor.cls.__name__ in self._code.names and actor.name != route.actor.name:
-                for held in [each for each in self._keys_of(actor) if each in target.roles][-2:]:
-                    other = self._run.described(actor.name, held)
-                    compared = self._run.surveyor.compare(target.sizes, other.sizes)
-                    self._note(actor.name, (other.kind, *compared))
+        self._actors = [target]
+        self._chosen = [key]
+        self._note_referenced_actors(route, target)
         if model is None:
             message = self._values.message(route.message, self._rng)
             message = self._values.replace(route.message, message, self._argument)
         else:
             message = self._values.replace(route.message, model.message, kept_or_drawn)
-        # So do the arguments that were not drawn from a source, such as an enum, and the length of
-        # each collection.
+        # The situation also includes the arguments that were not drawn from a source, such as an
+        # enum, and the length of each collection.
         for field in fields_of(message.__class__):
             value = getattr(message, field.name)
             if isinstance(value, CHOICES) and value not in self._chosen:
@@ -249,33 +268,57 @@ class Arguments:
         candidate.sources = self._sources
         return candidate
 
+    def _number_limit(self, route: Route) -> int:
+        """Return the limit on the numbers in the command that is being made."""
+        outcomes = self._guide.outcomes.get(route.message, Tally())
+        may_need_more = not outcomes.successes and outcomes.tries >= HARD_REFUSALS
+        if not self._app_code.may_loop_in_c or may_need_more:
+            return NUMBER_MAX
+        return LOOP_MAX if self._code.may_loop_in_c else STORED_LOOP_MAX
+
+    def _note_referenced_actors(self, route: Route, target: Description) -> None:
+        """Add to the situation the kinds and sizes of other actors whose keys the target holds,
+        since the outcome may depend on them. Only the classes that the handler names count, and of
+        each only the two most recently touched actors."""
+        for actor in self._classes:
+            if actor.cls.__name__ in self._code.names and actor.name != route.actor.name:
+                held_keys = [key for key in self._keys_of(actor) if key in target.roles]
+                for key in held_keys[-2:]:
+                    referenced = self._run.described(actor.name, key)
+                    compared = self._run.surveyor.compare(target.sizes, referenced.sizes)
+                    self._note(actor.name, (referenced.kind, *compared))
+
     def _new_key(self, actor: ActorType) -> Key:
         """Choose the key for a command that is meant to reach a new actor."""
         if actor.is_keyless:
             return NO_KEY
         if listed := self._values.keys.get(actor.name):
             return self._rng.choice(listed)
+        # A key that is a tuple or an enum is drawn like an argument, and then written as text.
         if text_key := text_key_of(actor.cls):
             key = self._rng.choice(self._values.pool(text_key.hint)[: self._keys_count])
-            other = text_of_key(self._values.replace(text_key.hint, key, self._argument))
-            return other if is_key(other) and not self._has_extremes else text_of_key(key)
+            redrawn = text_of_key(self._values.replace(text_key.hint, key, self._argument))
+            return redrawn if is_key(redrawn) and not self._has_extremes else text_of_key(key)
         made_up = self._made_up(actor)
         sources: list[Source] = [("own", 2, [made_up]), *self._mentions(actor.key, 0.2)]
         sources.append(("unused", 0.5, partial(self.unused, actor.key)))
-        constants = [at for at in self._app_code.keys.get(actor.name, ()) if type(at) is actor.key]
-        absent = [at for at in constants if self._run.described(actor.name, at) is ABSENT]
+        constants = [
+            named for named in self._app_code.keys.get(actor.name, ()) if type(named) is actor.key
+        ]
+        absent = [named for named in constants if self._run.described(actor.name, named) is ABSENT]
         sources.append(("constant", 30, absent))
         if actor.key is str and self._callers is not CALLERS:
             sources.append(("caller", 2, [*filter(None, self._callers)]))
-        return key if is_key(key := self._draw("key", sources)) else made_up
+        key = self._draw("key", sources)
+        return key if is_key(key) else made_up
 
     def _made_up(self, actor: ActorType) -> Key:
         """Make up a key. Each class usually has keys of its own, so that an argument names only one
         actor."""
-        names = [each.name for each in self._classes if each.key is actor.key]
-        class_number = (
-            0 if self._shares_keys or actor.name not in names else names.index(actor.name)
-        )
+        names = [peer.name for peer in self._classes if peer.key is actor.key]
+        class_number = 0
+        if not self._shares_keys and actor.name in names:
+            class_number = names.index(actor.name)
         return _id(actor.key, class_number * KEYS_PER_CLASS + self._rng.randrange(self._keys_count))
 
     def _keys_of(self, actor: ActorType) -> list[Key]:
@@ -291,14 +334,16 @@ class Arguments:
         if isinstance(value, date):
             # The pool's dates lie around the start of a simulation. Move them to the present.
             value += self._run.scenario.now - START
-        siblings = [each for each in self._chosen if type(each) is cls]
+        # The siblings are this command's key and earlier arguments, if they have the same type.
+        siblings = [chosen for chosen in self._chosen if type(chosen) is cls]
         sources: list[Source] = [("pool", 2, [value]), ("sibling", 0.3, siblings)]
         sources.append(("again", 2, self._used.get((name, cls), ())))
         for path, held in self._actors[0].values.get(cls, {}).items():
             sources.append((path, _relevance(path, name, cls), held))
-        for named in self._actors[1:] if cls not in NUMBERS else ():
-            for path, held in named.values.get(cls, {}).items():
-                sources.append((f"named {path}", 2 if path.endswith("[]") else 0.3, held))
+        if cls not in NUMBERS:
+            for named in self._actors[1:]:
+                for path, held in named.values.get(cls, {}).items():
+                    sources.append((f"named {path}", 2 if path.endswith("[]") else 0.3, held))
         if proven := self._guide.proven.get((self._name, name, cls)):
             sources.append(("proven", 0.5, lambda: rng.choice(list(proven))))
         if cls in ID_TYPES:
@@ -315,26 +360,36 @@ class Arguments:
             # A number beyond the limit gives way to the default, unless a step has produced it as
             # an id.
             is_id = drawn in self._run.ids.get(cls, ())
-            value = (
-                value if cls in NUMBERS and abs(drawn) > self._number_max and not is_id else drawn
-            )
+            is_too_large = cls in NUMBERS and abs(drawn) > self._number_max
+            if is_id or not is_too_large:
+                value = drawn
         self._note_argument(name, value)
         return value
 
     def _ids(self, cls: type, name: str) -> Iterator[Source]:
         """Yield the sources of an argument that may be an id, above all the keys of the classes
         that the handler or the argument's name mentions."""
-        yield from self._mentions(cls, 0.3 if cls is int else 3 if cls is UUID else 0.7)
+        # A UUID is nearly always an id, and an int is more often an amount.
+        if cls is int:
+            mention_weight = 0.3
+        elif cls is UUID:
+            mention_weight = 3
+        else:
+            mention_weight = 0.7
+        yield from self._mentions(cls, mention_weight)
         yield "unused", 0.1 if cls is int else 0.5, partial(self.unused, cls)
         if cls is str and self._callers is not CALLERS:
             yield "caller", 1, partial(self._rng.choice, self._callers)
-        for actor in (each for each in self._classes if each.key is cls and not each.has_text_keys):
-            keys, weight = self._keys_of(actor), 1.5 if cls is int else 5
+        for actor in self._classes:
+            if actor.key is not cls or actor.has_text_keys:
+                continue
+            keys = self._keys_of(actor)
+            weight = 1.5 if cls is int else 5
             is_named = actor.cls.__name__ in self._code.names or actor.name.lower() in name
             yield actor.name, weight if is_named else 0.3, keys
             if is_named:
-                others = [key for key in keys if key not in self._actors[0].roles]
-                yield f"other {actor.name}", weight / 2, others
+                keys_not_held = [key for key in keys if key not in self._actors[0].roles]
+                yield f"other {actor.name}", weight / 2, keys_not_held
             if is_named and not actor.is_created_explicitly:
                 yield f"new {actor.name}", 0.5, partial(self._made_up, actor)
 
@@ -352,27 +407,33 @@ class Arguments:
     def _numbers(self, cls: type) -> Iterator[Source]:
         """Yield the sources of a numeric argument. Most are derived from the handler's constants or
         from the numbers that the actors hold, since those are what it is compared with."""
-        rng, known = self._rng, self._code.constants
+        rng, constants_by_type = self._rng, self._code.constants
         yield "small", self._smallness, lambda: cls(rng.choice((1, 1, 2, 2, 3)))
         yield "plenty", 0.5, lambda: cls(10 ** rng.randint(3, 5))
         yield "uneven", 1, lambda: cls(rng.randint(1, 10 ** rng.randint(2, 4)))
-        if constants := known[int] if cls is int else known[int] + known[cls]:
+        if (
+            constants := constants_by_type[int]
+            if cls is int
+            else constants_by_type[int] + constants_by_type[cls]
+        ):
             yield "constant", 1, lambda: cls(rng.choice(constants)) + rng.randint(-1, 1)
-        if len(bounds := known[int]) > 1:
+        if len(bounds := constants_by_type[int]) > 1:
             yield "between", 0.7, lambda: cls(rng.randint(*sorted(rng.sample(bounds, 2))))
-        paths = (each for actor in self._actors for each in actor.values.get(cls, {}).values())
-        if held := [each[-1] for each in paths if each[-1]]:
+        # Take the last number at each path in each actor, unless it is zero.
+        by_path = (found for actor in self._actors for found in actor.values.get(cls, {}).values())
+        if held := [numbers[-1] for numbers in by_path if numbers[-1]]:
             yield "held", 0.5, partial(rng.choice, held)
             yield "near", 0.5, lambda: rng.choice(held) + rng.choice((-1, 1))
             yield "part", 1, lambda: cls(rng.choice(held) * rng.randint(3, 9) // 10)
             yield "difference", 0.7, lambda: abs(rng.choice(held) - rng.choice(held))
-        yield from self._mentions(cls, 0.5) if cls is not int else ()
+        if cls is not int:  # An int may be an id, so `_ids` has already yielded these.
+            yield from self._mentions(cls, 0.5)
 
     def _moment(self, cls: type, siblings: list[Any]) -> date:
         """Draw a date or a time near the present, or near another that this command or its actor
         holds."""
         rng, now = self._rng, self._run.scenario.now
-        held = [each[-1] for each in self._actors[0].values.get(cls, {}).values()]
+        held = [moments[-1] for moments in self._actors[0].values.get(cls, {}).values()]
         base = rng.choice([*siblings * 4, *held, now if cls is datetime else now.date()])
         units = [DAY if cls is date else DAY / 24, DAY, *self._code.constants[timedelta]]
         unit = rng.choice(units)
@@ -384,7 +445,8 @@ class Arguments:
     def _caller(self, route: Route, key: Key) -> str:
         """Choose the caller of a command. A guarded method gets a named caller, since its guard
         would refuse an anonymous one and the method would never run."""
-        choice, guard, may_invent = self._rng.choice, route.guard, self._callers is CALLERS
+        choice, guard = self._rng.choice, route.guard
+        may_invent = self._callers is CALLERS
         if guard is None and "caller" not in self._code.names:
             return choice(self._callers)
         names = NAMED_CALLERS if guard is not None and not any(self._callers) else self._callers
@@ -397,10 +459,11 @@ class Arguments:
         sources: list[Source] = [("pool", 2, partial(choice, names))]
         sources += ((f"named {name}", 2, [name]) for name in callers_named_by(route))
         for path, held in self._actors[0].values.get(str, {}).items():
-            sources.append((path, 1, [each for each in held if may_invent or each in names]))
+            sources.append((path, 1, [text for text in held if may_invent or text in names]))
         if may_invent:
             words = self._code.constants[str]
-            sources += [*self._ids(str, "caller"), ("constant", 0.5, words and [choice(words)])]
+            sources += self._ids(str, "caller")
+            sources.append(("constant", 0.5, [choice(words)] if words else []))
         caller = self._draw("caller", sources)
         caller = caller if is_key(caller) and caller.isprintable() else choice(names)
         self._note_argument("caller", caller)
@@ -432,7 +495,7 @@ class Arguments:
         rng, tallies = self._rng, self._guide.tallies[self._name, name, "sources"]
         # A source's successes are compared with the average of all sources for this argument, since
         # the state alone may explain most refusals.
-        total = tallies[None]
+        total = tallies[None]  # The key None counts the draws from all sources.
         rate = total.successes / (total.tries + 1)
         weights: list[float] = []
         for source, weight, values in sources:
@@ -452,15 +515,17 @@ class Arguments:
         target, compare = self._actors[0], self._run.surveyor.compare
         roles = target.roles.get(value, ())
         facts: list[Hashable] = [*roles, (target.kind, *roles), value in self._chosen]
-        # The value may be, say, a seat of the show that another argument names.
-        if type(value) not in NUMBERS:
+        if type(value) in NUMBERS:
+            for described in self._actors:
+                facts += compare({name: value}, described.sizes)
+        else:
+            # The value may be, say, a seat of the show that another argument names.
             for named in self._actors[1:]:
                 facts += (("named", role) for role in named.roles.get(value, ()))
-        for actor in self._actors if type(value) in NUMBERS else ():
-            facts += compare({name: value}, actor.sizes)
         for actor in self._classes:
             if actor.key is type(value) and actor.cls.__name__ in self._code.names:
-                self._actors.append(named := self._run.described(actor.name, value))
+                named = self._run.described(actor.name, value)
+                self._actors.append(named)
                 self._note(f"{name} as {actor.name}", (*named.facts, named.kind))
                 facts += compare(target.sizes, named.sizes)
         self._note(name, facts)
@@ -468,7 +533,8 @@ class Arguments:
 
     def _note(self, about: str, facts: Iterable[Hashable]) -> None:
         """Add the tallies of these facts to the command's situation."""
-        self._situation += map(self._guide.tallies[self._name, about].__getitem__, facts)
+        tallies = self._guide.tallies[self._name, about]
+        self._situation += [tallies[fact] for fact in facts]
 
 
 def _relevance(path: str, name: str, cls: type) -> float:

@@ -6,6 +6,14 @@ Chance seldom gets through a long set-up, and most bugs lie close to a way that 
 followed as it is, or with a few changes, or together with a second way that uses some of the same
 actors. Other beginnings pursue a *goal*, which is a command that has never succeeded (guidance.py).
 
+- `follow`, `vary` and `combine` take a way as it is, with changes, and with a second way.
+- `persist` and `gather` pursue a goal.
+- `_Follower` adapts a way to a state that differs from the one in which the way was found. It turns
+  each step into a `_Move`, which has a time, so that the steps of several ways can be merged.
+
+A `Walk` (walk.py) holds the history being taken, as `run`, and chooses new steps for it. An `Ask`
+is a step that sends a command or a query.
+
 The functions here are generators. The caller takes each step before it asks for the next, so after
 a `yield`, `run.history[-1]` is the step as it was taken.
 """
@@ -74,16 +82,16 @@ def combine(walk: Walk, first: History, second: History) -> Choices:
     """Yield the steps of two ways, interleaved or one after the other. Up to a random point, the
     second way uses the actors that the first has set up."""
     rng = walk.rng
-    moves = list(_Follower(walk).moves(first))
+    first_moves = list(_Follower(walk).moves(first))
     shared_count = rng.randrange(len(second))
     # This many steps of the first way come before the second way begins.
-    lead = len(moves)
+    lead = len(first_moves)
     if rng.random() < 0.5 and Upgrade() not in first:
         lead = shared_count
-    for move in moves[:lead]:
+    for move in first_moves[:lead]:
         yield from move.follower.take(move)
-    others = list(_Follower(walk).moves(second, shared_count))
-    queues = [moves[lead:], others]
+    second_moves = list(_Follower(walk).moves(second, shared_count))
+    queues = [first_moves[lead:], second_moves]
     while queues := [queue for queue in queues if queue]:
         # The step with the earlier time comes next. The shuffle breaks ties.
         rng.shuffle(queues)
@@ -108,9 +116,9 @@ def persist(walk: Walk, goal: Goal) -> Choices:
         return
     # Prefer the other actors: a change to the attempt's own actor would more likely lead away from
     # the goal.
-    own, *others = dict.fromkeys(run.read)
+    own_actor, *other_actors = dict.fromkeys(run.read)
     for _ in range(GOAL_CHANGES_MAX):
-        yield from walk.change_one_of(others or [own])
+        yield from walk.change_one_of(other_actors or [own_actor])
         if not run.written:
             continue
         for _ in range(GOAL_TRIES):
@@ -148,8 +156,11 @@ def gather(walk: Walk, goal: Goal) -> Choices:
 def _unshare_last_actor(moves: list[_Move]) -> None:
     """Mark all commands for the way's last actor as unshared, so that they set up a new actor."""
     asks = [(move, move.step.key) for move in moves if isinstance(move.step, Ask)]
+    if not asks:
+        return
+    _, last_key = asks[-1]
     for move, key in asks:
-        if key == asks[-1][1]:
+        if key == last_key:
             move.is_shared = False
 
 
@@ -201,6 +212,7 @@ class _Follower:
             yield from self._walk.pauses.legs(wait_ns / SECOND_NS)
         elif isinstance(step, RunJobs):
             yield self._walk.run_jobs(step.steps)
+        # Take any other step, except the result of an effect that is not pending in this run.
         elif not isinstance(step, Finish) or self._run.owner_of(step):
             yield self._renaming.apply(step)
         if len(self._run.history) > taken_before:
@@ -212,15 +224,15 @@ class _Follower:
         route = self._run.setup.route_of(original)
         self._choose_actor(route, original, shares)
         step = self._adapted(original)
-        if shares and (alike := self._taken_like(step)):
-            self._renaming.learn(original, alike)
+        if shares and (earlier := self._taken_like(step)):
+            self._renaming.learn(original, earlier)
             return
         if redraws:
             yield self._walk.arguments.with_other_amounts(step)
             if self._run.scenario.refusal is None:
                 return
         yield step
-        yield from self._walk.insist()
+        yield from self._walk.insist()  # This may try again if the command was refused.
 
     def _choose_actor(self, route: Route, step: Ask, shares: bool) -> None:
         """Decide, at an actor's first command, which actor of this run takes its place.

@@ -38,7 +38,7 @@ class CachedLookup(Lookup):
             return _native.reach_actors(self.actor.cls, self.results[cache_key])
         found = super().find(filters, order_by, limit, after)
         if cache_key:
-            self.results[cache_key] = [self.actor.encode_key(each.key) for each in found]
+            self.results[cache_key] = [self.actor.encode_key(instance.key) for instance in found]
         return found
 
     def count(self, filters: dict[str, Any]) -> int:
@@ -48,14 +48,15 @@ class CachedLookup(Lookup):
             self.results[cache_key] = super().count(filters)
         return self.results[cache_key]
 
-    def _cache_key(self, method: str, filters: dict[str, Any], *others: Any) -> str | None:
+    def _cache_key(self, method: str, filters: dict[str, Any], *options: Any) -> str | None:
         """Return a lookup's cache key, or None if the lookup must not be cached. That is so if the
         invariant has written to the state, or if `repr` may not identify one of the values."""
-        for value in (*filters.values(), *others):
-            for item in value if type(value) in (list, tuple, set) else (value,):
+        for value in (*filters.values(), *options):
+            items = value if type(value) in (list, tuple, set) else (value,)
+            for item in items:
                 if item.__class__ not in PLAIN_TYPES and not isinstance(item, Enum):
                     return None
-        return None if self.changes_count() else f"{method}{filters}{others}"
+        return None if self.changes_count() else f"{method}{filters}{options}"
 
 
 def cached_lookups(machine: Machine) -> dict[type, Lookup]:
@@ -63,11 +64,11 @@ def cached_lookups(machine: Machine) -> dict[type, Lookup]:
     `Machine.read`, a lookup may scan any number of actors."""
     state, rules = machine.state, machine.active_rules
     transaction: Any = machine._executor.transaction  # pyright: ignore[reportPrivateUsage]
-    actors = ((machine.app.actor_types[id], of) for id, of in (machine.indexes or {}).items())
-    return {
-        actor.cls: CachedLookup(
-            actor, state, indexes, sys.maxsize, rules, transaction.changes_count
-        )
-        for actor, indexes in actors
-        if indexes
-    }
+    lookups: dict[type, Lookup] = {}
+    for type_id, indexes in (machine.indexes or {}).items():
+        actor = machine.app.actor_types[type_id]
+        if indexes:
+            lookups[actor.cls] = CachedLookup(
+                actor, state, indexes, sys.maxsize, rules, transaction.changes_count
+            )
+    return lookups

@@ -1,8 +1,10 @@
 """Reads the history of a `Folded` that a test has prepared, so that a search can start from it.
 
-That `Folded` is the *fixture*, which the user passes as `simulate(start=...)`. The search needs it
-as steps (steps.py), so that it can vary and shrink them. The steps come from the fixture's log, and
-from `Scenario.noted_calls` for the calls that the log does not show.
+A `Folded` runs an App in one process for a test, and keeps the log that it writes. A `Scenario` is
+a `Folded` that also checks invariants. The prepared one is the *fixture*, which the user passes as
+`simulate(start=...)`. The simulation's search needs the fixture as steps (steps.py), so that it can
+vary and shrink them. The steps come from the fixture's log, and from `Scenario.noted_calls` for the
+calls that the log does not show.
 
 Each step is taken on a second scenario, the *copy*, as soon as it is read. It writes the same
 entries there, so the length of the copy's log says which entry to read next. The fixture itself
@@ -129,9 +131,11 @@ class _Reader:
             if self._noted and self._noted[0].position <= position:
                 yield self._take(self._noted_step())
             elif log[position].kind == EntryKind.TIME and not read_batch(log[position].body):
-                yield (
-                    self._take(firing) if (firing := self._firing_at(position)) else self._advance()
-                )
+                # The entry fires timers, and is not a batch of jobs.
+                if firing := self._firing_at(position):
+                    yield self._take(firing)
+                else:
+                    yield self._advance()
             else:
                 yield self._take(self._step_at(position))
                 if len(self._copy.log) == position:
@@ -156,8 +160,10 @@ class _Reader:
         """Return a FireTimers step if this entry for timers comes from `fire_timers`. Return None
         if it is part of an `advance`."""
         log = self._fixture.log
-        # An entry whose pace allows only one timer comes from `fire_timers` with a count.
-        if 1 in (decode(log[position].body).pace or {}).values():
+        # An entry's *pace* says how many timers of each handler it may fire (time_bodies.py). A
+        # pace that allows only one timer comes from `fire_timers` with a count.
+        pace = decode(log[position].body).pace or {}
+        if 1 in pace.values():
             return FireTimers(1)
         time_ns = self._copy.time_ns
         entries = list(takewhile(lambda entry: entry.kind == EntryKind.TIME, log[position:]))
@@ -168,7 +174,8 @@ class _Reader:
         return FireTimers() if is_timeless or self._copy.has_backlog else None
 
     def _advance(self) -> Advance:
-        """Read one call of `advance`, which ends with an entry at which no timer is due."""
+        """Read one call of `advance`, which ends with an entry at which no timer is due. The length
+        of the pause is known only at its end, so this applies the entries to the copy itself."""
         copy = self._copy
         began_ns = copy.time_ns
         for entry in self._fixture.log[len(copy.log) :]:
@@ -185,7 +192,7 @@ class _Reader:
         entry = self._fixture.log[position]
         if entry.kind == EntryKind.COMMANDS:
             return self._command_at(position)
-        if entry.kind == EntryKind.TERM_START:
+        if entry.kind == EntryKind.TERM_START:  # An outage ends with a new leader's first entry.
             return Outage((entry.time_ns - self._copy.time_ns) / SECOND_NS, backlog=True)
         if entry.kind == EntryKind.UPGRADE and self._copy.apps != self._fixture.apps:
             return Upgrade()
@@ -204,7 +211,7 @@ class _Reader:
                 return self._command_at(position + 1)
             # The session is opened for a query, which is not in the log.
             return Call("connect", (caller,))
-        if command.message_id == SYSTEM:
+        if command.message_id == SYSTEM:  # Here `version` says which system request it is.
             return self._request(DECODERS[command.version](command.body))
         app = self._copy.app
         try:
@@ -261,7 +268,8 @@ class _Reader:
 
 
 class _Command:
-    """The command in an entry of a `Folded`."""
+    """The command in an entry of a `Folded`, which is the entry's last slot. If it opens a session,
+    its `key` is the session's caller."""
 
     def __init__(self, entry: LoggedEntry) -> None:
         slot = slots_of(entry.body)[-1]

@@ -12,6 +12,12 @@ makes its timers late (lateness.py).
 
 Histories run without the checks of strict mode, which are slow. A history is run again with those
 checks if it fails, reaches something new, or sends extreme values (edges.py).
+
+The `Generator` has one method for each sort: `history`, `repetition` and `late_histories`. Each
+history has its own `Run`, which takes the steps, and `Walk`, which chooses new ones. The `Guide`
+(guidance.py) outlives the histories, and remembers what they have reached. A *choice* is a plain
+step, or a `Candidate`: a newly made step from whose outcome the guide learns. `upgrades` says that
+a history begins with the previous version of the App, and has an `Upgrade` step.
 """
 
 import sys
@@ -203,6 +209,7 @@ class Generator:
             walk = self._unguided_walk(upgrades, rng)
             outcome = self._take_all(LateWalk(walk, self._late_choices).steps(way), walk, upgrades)
             scenario = walk.run.scenario
+            # Charge the start and the timers, and then the steps as `Guide.spend` counts them.
             self._late_steps += LATE_START_STEPS + scenario.timers_fired // TIMERS_PER_STEP
             self._late_steps += max(len(walk.run.history), len(scenario.log) // ENTRIES_PER_STEP)
             yield outcome
@@ -242,7 +249,7 @@ class Generator:
     def _repeat_strictly(self, history: History, upgrades: bool, has_extremes: bool) -> None:
         """Run a history again with the checks of strict mode, up to its last step that reached
         something new. A history with extreme values is run to its end."""
-        unchecked = self.guide.unchecked
+        unchecked = self.guide.unchecked  # The positions of the steps that reached something new.
         if not has_extremes:
             history = history[: max(unchecked, default=-1) + 1]
         if history:
@@ -255,7 +262,8 @@ class Generator:
     def _replayed(
         self, history: list[Step], upgrades: bool, error: Exception | None
     ) -> tuple[list[Step], Scenario, Exception | None]:
-        """Run a history again as the printed test would, and return what `history` returns.
+        """Run a history again as the test that is printed for a failure would. Return the steps
+        that were taken, the scenario, and the exception if there was one.
 
         The replay has all checks, so it may fail a few steps earlier than the search did. If it
         does not fail, the search's own `error` is returned. A failure before the upgrade is a bug
@@ -295,8 +303,13 @@ class Generator:
         """Yield all steps of a random history. Each is chosen once the previous one has been
         taken.
 
-        The beginning is the first of these that applies: the fixture, for history 0; a way that
-        logins.py has found; a shortened way that has reached new code; or a choice of `_beginning`.
+        The beginning is the first of these that applies:
+
+        1. The fixture, for history 0.
+        2. A way on which logins.py has found a caller who gets further than the others.
+        3. A way that has reached new code, shortened (`_discovery`).
+        4. A random choice (`_beginning`).
+
         Then come up to `count` new steps, with the upgrade among them if that is still due. They
         stop early after `patience` steps without a rare landmark. The ending comes last.
         """
@@ -329,7 +342,8 @@ class Generator:
         began = len(run.history)
         for choice in _at_most(count, walk.steps(), run):
             yield choice
-            if len(run.history) - max(began, self.guide.landmarks.last_rare_step) >= patience:
+            last_progress = max(began, self.guide.landmarks.last_rare_step)
+            if len(run.history) - last_progress >= patience:
                 break
         yield from islice(walk.ending(), ENDING_STEPS_MAX)
 

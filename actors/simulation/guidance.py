@@ -1,5 +1,8 @@
 """What the histories of one simulation have reached, and where the next ones should go.
 
+A *history* is a sequence of steps, such as commands and pauses, and a `Run` is the history that is
+being taken. A step *touches* the actors that its handlers reach.
+
 A *fact* is a short string that describes an actor, such as "balance: 0", and an actor's *kind* is
 the set of its coarse facts (survey.py). A step's *situation* is the facts about its actor, and
 about how its arguments relate to that actor. For each step and fact, a `Tally` counts the tries and
@@ -10,6 +13,13 @@ The guide also keeps the *landmarks*, which are the things that histories have r
 the *way* (the steps) that leads there (landmarks.py). A *goal* is a command that has never
 succeeded. The number of lines that its handler ran before the refusal measures how close an attempt
 came.
+
+The methods of the `Guide` fall into three groups:
+
+- Before a step, `candidate`, `promise` and `worth` rate the options. `is_rare`, `is_awaited`,
+  `varies` and `choose_goal` make random decisions about where to spend effort.
+- After a step, `learn` updates the tallies, and `record` the landmarks and the goals.
+- After a history, `spend` and `is_spent` keep the budget, which is counted in steps.
 
 The exponents and offsets in the formulas are estimates. Judge any change by
 tests/tools/simulation/test_benchmark.py.
@@ -168,11 +178,13 @@ class Guide:
 
     def candidate(self, name: str, step: Step, run: Run, address: Address) -> Candidate:
         """Make a candidate of a step, with the situation of the actor at `address`."""
-        actor, order = run.described(*address), self._orders.get(address, ())
+        actor = run.described(*address)
+        order = self._orders.get(address, ())
         # Besides the actor's facts and kind, the situation has the last step and the last two steps
         # that touched the actor, and the history's milestone.
         facts = (*actor.facts, actor.kind, order[-1:], order, ("after", self.milestone))
-        return Candidate(name, step, actor, [*map(self.tallies[name].__getitem__, facts)])
+        tallies = self.tallies[name]
+        return Candidate(name, step, actor, [tallies[fact] for fact in facts])
 
     def promise(self, name: str, actor: Description, situation: Sequence[Tally] = ()) -> float:
         """Estimate how much a step may reveal: its novelty, weighted by its odds of success.
@@ -182,30 +194,29 @@ class Guide:
 
         - `novelty`: how seldom the step has been tried with the facts of its situation.
         - `odds`: how likely it is to succeed, judged by its worst fact and by the actor's kind.
-        - `gain` and `kept`: what prospects.py expects of the kinds that the step leads the actor
-          to.
+        - `gain` and `kept`: how much the step tends to improve the actor's *prospect*, its chance
+          of reaching rare states, and what share of that prospect it keeps (prospects.py).
         - `repeats`: how often this very actor has had the step while it was of this kind.
         """
         tallies = self.tallies[name]
-        situation = situation or [*map(tallies.__getitem__, (*actor.facts, actor.kind))]
-        total, alike = tallies[None], tallies[actor.kind]
-        rate = (total.successes + 1) / (total.tries + 2)
+        situation = situation or [tallies[fact] for fact in (*actor.facts, actor.kind)]
+        total, of_kind = tallies[None], tallies[actor.kind]
+        success_rate = (total.successes + 1) / (total.tries + 2)
         novelty, odds = 0.0, 1.0
         for tally in situation:
             novelty += tally.novelty
             tries, successes = tally.tries, tally.successes
             # The odds are those of the worst fact: its successes, relative to what the step's
             # overall rate would predict.
-            if successes < tries and successes + 1 < odds * (tries * rate + 1):
-                odds = (successes + 1) / (tries * rate + 1)
+            if successes < tries and successes + 1 < odds * (tries * success_rate + 1):
+                odds = (successes + 1) / (tries * success_rate + 1)
         # Without this scaling, commands with many facts, and commands that always succeed, would
         # displace the others.
         novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.5
-        odds = odds**1.5 * ((alike.successes + 2) / (alike.tries + 2)) ** 0.3
+        odds = odds**1.5 * ((of_kind.successes + 2) / (of_kind.tries + 2)) ** 0.3
         gain, kept = self._prospects.of(name, actor.kind)
-        return (
-            odds * (novelty * kept + gain) / (1 + actor.repeats.get((name, actor.kind), 0)) ** 2
-        ) ** GREED
+        repeats = actor.repeats.get((name, actor.kind), 0)
+        return (odds * (novelty * kept + gain) / (1 + repeats) ** 2) ** GREED
 
     def worth(self, name: str, actor: Description, *, is_detour: bool) -> float:
         """Rate a command for this actor by how rare it is and how likely to succeed.
@@ -215,15 +226,18 @@ class Guide:
         afterwards.
         """
         tallies = self.tallies[name]
-        alike = tallies[actor.kind]
-        chance = (alike.successes + 1) / (alike.tries + 1)
+        of_kind = tallies[actor.kind]
+        chance = (of_kind.successes + 1) / (of_kind.tries + 1)
         # It has never succeeded with this kind of actor. If one of the kind's facts has led to
         # refusals in other kinds, that fact probably explains why.
-        if not alike.successes:
+        if not of_kind.successes:
             total = tallies[None]
-            rate = total.successes / (total.tries + 1)
-            facts = (tallies[fact] for fact in actor.outline)
-            chance *= min(((at.successes + 1) / (at.tries * rate + 1) for at in facts), default=1)
+            success_rate = total.successes / (total.tries + 1)
+            fact_tallies = (tallies[fact] for fact in actor.outline)
+            odds = (
+                (tally.successes + 1) / (tally.tries * success_rate + 1) for tally in fact_tallies
+            )
+            chance *= min(odds, default=1)
         _, kept = self._prospects.of(name, actor.kind)
         caution = 1 if is_detour else 0.5
         rarity = (10 + self._taken[name]) ** -0.5
@@ -238,17 +252,17 @@ class Guide:
     def is_rare(self, rng: Random, chosen: Candidate) -> bool:
         """Decide whether a step has so seldom succeeded with this kind of actor that it deserves
         retries."""
-        alike = self.tallies[chosen.name][chosen.actor.kind]
-        return rng.random() < 3 / (3 + alike.successes)
+        of_kind = self.tallies[chosen.name][chosen.actor.kind]
+        return rng.random() < 3 / (3 + of_kind.successes)
 
     def is_awaited(self, rng: Random, name: str, actor: Description) -> bool:
         """Decide whether a history should wait for the timer `name` before it ends. The more often
         histories have waited for it in a like state, the less likely this is."""
         tallies = self.tallies["endings", name]
-        alike = tallies[actor.kind], tallies[self.milestone]
-        if rng.random() >= 2 / (1 + min(tally.tries for tally in alike)):
+        like_states = tallies[actor.kind], tallies[self.milestone]
+        if rng.random() >= 2 / (1 + min(tally.tries for tally in like_states)):
             return False
-        for tally in alike:
+        for tally in like_states:
             tally.tries += 1
         return True
 
@@ -257,7 +271,8 @@ class Guide:
         as do commands whose repetitions have met a limit."""
         fruitless = self._variations[name] / (1 + self.limits_met[name])
         varies = rng.random() < 1 / (3 + fruitless**2)
-        self._variations[name] += varies
+        if varies:
+            self._variations[name] += 1
         return varies
 
     def learn(self, chosen: Candidate, run: Run) -> None:
@@ -271,11 +286,15 @@ class Guide:
             self._writers.add(name)
         for tally in chosen.sources:
             tally.tries += 1
-            tally.successes += has_succeeded and not is_idle
+            if has_succeeded and not is_idle:
+                tally.successes += 1
         for tally in (self.tallies[name][None], *chosen.situation):
-            tally.tries = tries = tally.tries + 1
-            tally.successes = successes = tally.successes + has_succeeded
-            tally.novelty = 1 / (1 + successes + REFUSAL_WEIGHT * (tries - successes))
+            tally.tries += 1
+            if has_succeeded:
+                tally.successes += 1
+            refusals = tally.tries - tally.successes
+            tally.novelty = 1 / (1 + tally.successes + REFUSAL_WEIGHT * refusals)
+        # The tallies have changed, so drop the cached promises.
         self.absent_promises.pop(name, None)
         if actor is not ABSENT:
             actor.promises.pop(name, None)
@@ -294,24 +313,10 @@ class Guide:
         - "fact": a fact that is new for a touched actor, or compares it with another touched actor.
         - "kind": the kind of a touched actor.
         - "order": the names of the last two steps that have touched an actor.
-
-        For a client's request, it first counts the outcome, and notes how close a command that has
-        never succeeded has come.
         """
-        step, refusal, path = run.history[-1], run.scenario.refusal, run.lines.path
-        if isinstance(step, Ask) and (outcomes := self.outcomes.get(cls := step.message.__class__)):
-            outcomes.tries += 1
-            outcomes.successes += refusal is None
-            lines = lines_before_refusal(run)
-            if refusal and (cls not in self._furthest or lines > self._furthest[cls][0]):
-                self._furthest[cls] = lines, refusal.removeprefix("REJECTED: ")
-            if (
-                is_kept
-                and lines > 0
-                and not outcomes.successes
-                and run.scenario.apps == [self._app]
-            ):
-                self._approach(run, step)
+        step, path = run.history[-1], run.lines.path
+        if isinstance(step, Ask):
+            self._count_outcome(run, step, is_kept)
         name = name_of(step)
         reached: list[tuple[str, Hashable]] = [("line", line) for line in sorted(path)]
         if path:
@@ -322,20 +327,47 @@ class Guide:
             if not self.milestone or self._taken[name] < self._taken[self.milestone]:
                 self.milestone = name
         for address in run.touched:
-            class_name, actor, former = address[0], run.described(*address), run.former[address]
+            class_name, _ = address
+            actor = run.described(*address)
+            former = run.former[address]
             self._prospects.add(name, former.kind, actor.kind)
-            order = self._orders[address] = (*self._orders.get(address, ())[-1:], name)
+            previous_step = self._orders.get(address, ())[-1:]
+            order = self._orders[address] = (*previous_step, name)
             facts = [
-                at for at in actor.facts if at not in former.outline and at not in former.details
+                fact
+                for fact in actor.facts
+                if fact not in former.outline and fact not in former.details
             ]
-            for other in (other for other in run.touched[:RELATED_MAX] if other[0] != class_name):
-                facts += run.surveyor.compare(actor.sizes, run.described(*other).sizes)
+            for other_class, other_key in run.touched[:RELATED_MAX]:
+                if other_class != class_name:
+                    other = run.described(other_class, other_key)
+                    facts += run.surveyor.compare(actor.sizes, other.sizes)
             reached += [("fact", (class_name, fact)) for fact in facts]
             reached += [("kind", (class_name, actor.kind)), ("order", (class_name, order))]
         if is_kept and run.scenario.apps[-1] is self._app:
             new_sorts = self.landmarks.reach(run, reached)
             if not new_sorts.isdisjoint(STRICTLY_CHECKED):
                 self.unchecked.append(len(run.history) - 1)
+
+    def _count_outcome(self, run: Run, step: Ask, is_kept: bool) -> None:
+        """Count the outcome of a client's request. If its command has never succeeded, note how
+        close this attempt has come."""
+        cls: type = step.message.__class__
+        outcomes = self.outcomes.get(cls)
+        if outcomes is None:
+            return
+        refusal = run.scenario.refusal
+        outcomes.tries += 1
+        if refusal is None:
+            outcomes.successes += 1
+        lines = lines_before_refusal(run)
+        if refusal and (cls not in self._furthest or lines > self._furthest[cls][0]):
+            self._furthest[cls] = lines, refusal.removeprefix("REJECTED: ")
+        has_reached_handler = lines > 0
+        may_be_goal = is_kept and has_reached_handler and not outcomes.successes
+        # Goals are pursued only by histories that run the new version from their start.
+        if may_be_goal and run.scenario.apps == [self._app]:
+            self._approach(run, step)
 
     def choose_goal(self, rng: Random) -> Goal | None:
         """Choose a command that has never succeeded, or return None. The longer the search has
@@ -400,14 +432,20 @@ class Guide:
     def never_succeeded(self) -> dict[str, str]:
         """Map each command or query that has never succeeded to a phrase that says what happened
         instead."""
-        return {
-            cls.__qualname__: f"refused {count:,} time{'s' * (count > 1)}; the attempt that got "
-            f"furthest: {self._furthest[cls][1]}"
-            if (count := outcomes.tries)
-            else "never sent"
-            for cls, outcomes in self.outcomes.items()
-            if not outcomes.successes
-        }
+        phrases: dict[str, str] = {}
+        for cls, outcomes in self.outcomes.items():
+            if outcomes.successes:
+                continue
+            if outcomes.tries:
+                plural = "s" if outcomes.tries > 1 else ""
+                _, reason = self._furthest[cls]
+                phrases[cls.__qualname__] = (
+                    f"refused {outcomes.tries:,} time{plural}; the attempt that got "
+                    f"furthest: {reason}"
+                )
+            else:
+                phrases[cls.__qualname__] = "never sent"
+        return phrases
 
 
 def lines_before_refusal(run: Run) -> int:

@@ -49,6 +49,7 @@ class IdleSchedules:
             return 0
         if not self._is_unchanged(machine, deadline_ns):
             return 0
+        # The skip ends with the pause at the latest, and at the first timer that is not idle.
         timers = machine.state.timers.by_id.values()
         others_ns = (timer.deadline_ns for timer in timers if timer.id not in self.ids)
         longest_ns = GROWTH * (deadline_ns - self._unchanged_since_ns)
@@ -78,6 +79,6 @@ def _state_of(machine: Machine) -> object:
     """Return all that a schedule's run can change. The digest covers events and posts."""
     state, types = machine.state, machine.app.actor_types
     actors = [
-        types[id].encode(each) for id, table in state.actors.items() for each in table.values()
+        types[id].encode(actor) for id, table in state.actors.items() for actor in table.values()
     ]
     return actors, state.digest, state.timers.next_id, len(state.timers.by_id)

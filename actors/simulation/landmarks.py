@@ -80,7 +80,7 @@ class Landmarks:
             landmark = self._by_sort[sort].get(key)
             if landmark is not None and self._history in landmark.histories:
                 continue
-            if not way:
+            if not way:  # Find the way only once, and only if it is needed.
                 way = way_to(run)
                 names = set(map(name_of, way))
             if landmark is None:
@@ -129,7 +129,7 @@ class Landmarks:
         """Weigh a landmark as the beginning of a history. The best is rare, needs a long set-up,
         has a way without extra steps, and leaves its actors with somewhere to go."""
         length = len(landmark.steps)
-        room = steps_max - length
+        room = steps_max - length  # The steps that a history could take after this way.
         rarity = 1 / (len(landmark.histories) * (1 + landmark.starts))
         # A step's depth is the length of the shortest set-up with which it has succeeded.
         depth = max(self._depths.get(name, 1) for name in landmark.names)
@@ -152,7 +152,7 @@ def way_to(run: Run, also: Iterable[Address] = ()) -> list[Step]:
     for change in reversed(run.changes):
         step = change.step
         # `way` is built backward. It is empty only for the last change, which is always needed.
-        is_needed = not way or not needed.isdisjoint(change.written)
+        is_needed = not way or any(address in needed for address in change.written)
         if is_needed:
             needed.update(change.read)
         if isinstance(step, Advance) and way and isinstance(later := way[-1], Advance):

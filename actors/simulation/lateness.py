@@ -111,6 +111,7 @@ class LateWalk:
         if rest and isinstance(pause := rest[0], Advance):  # The outage replaces this pause.
             del rest[0]
             seconds = max(seconds, rng.choice((0, pause.seconds)))
+        # Without a backlog, the timers fire within the outage's own step, and nothing overtakes.
         if not rest and rng.random() >= BACKLOG_SHARE:
             yield Outage(seconds)
             return
@@ -194,6 +195,7 @@ class LateWalk:
         periods_s = (self._period_s(timer) or wait_s) * rng.choice(LATE_PERIODS)
         late_s = rng.choice((0, abs(usual_s), periods_s, periods_s)) + 1
         runs_max = rng.choice(MISSED_RUNS_MAX)
+        # A schedule that catches up makes up for each missed run, so limit how many it misses.
         limits_s = (
             pauses.seconds_until(other) + period_s * runs_max
             for other in pauses.timers()
@@ -217,6 +219,7 @@ class LateWalk:
 def _without_pauses(choices: Choices) -> Iterator[Step | Candidate]:
     """Yield the choices up to the first pause, which would end the backlog."""
     for choice in choices:
-        if isinstance(choice.step if isinstance(choice, Candidate) else choice, Advance):
+        step = choice.step if isinstance(choice, Candidate) else choice
+        if isinstance(step, Advance):
             return
         yield choice

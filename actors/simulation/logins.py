@@ -62,7 +62,9 @@ class Logins:
     def note(self, run: Run) -> None:
         """Count the run's last step, if it may have been refused because of its caller."""
         step = run.history[-1]
-        if not (isinstance(step, Ask) and run.is_refused()) or run.scenario.apps != [run.setup.app]:
+        if not isinstance(step, Ask) or not run.is_refused():
+            return
+        if run.scenario.apps != [run.setup.app]:  # The search never runs the previous version.
             return
         cls: type = step.message.__class__
         lines_count = lines_before_refusal(run)
@@ -141,6 +143,7 @@ class Logins:
         if self._values.callers is not CALLERS:
             return list(self._values.callers)
         names: list[str] = []
+        # The classes that the code names come first. An actor's `roles` has each scalar in it.
         for name in sorted(run.actors, key=lambda name: name not in code.names):
             for key, actor in run.actors[name].items():
                 names += [str(key), *(held for held in actor.roles if type(held) is str)]

@@ -47,12 +47,16 @@ class Openings:
         if run.is_refused() or not (state.timers.by_id or state.jobs.running or run.touched):
             return
         step = run.history[-1]
-        before = (run.former[at] if at in run.touched else run.described(*at) for at in run.read)
-        names = {name for actor in before for name in actor.pending}
+        # Collect the timers and effects that the step's actors had before the step.
+        actors_before = (
+            run.former[address] if address in run.touched else run.described(*address)
+            for address in run.read
+        )
+        pending_names = {name for actor in actors_before for name in actor.pending}
         schedulers = _schedulers(run)
-        if not (names or schedulers or state.jobs.running):
+        if not (pending_names or schedulers or state.jobs.running):
             return
-        by_path = self._by_step.setdefault((name_of(step), frozenset(names)), {})
+        by_path = self._by_step.setdefault((name_of(step), frozenset(pending_names)), {})
         variant = frozenset(run.lines.path), bool(schedulers), bool(state.jobs.running)
         opening = by_path.setdefault(variant, _Opening())
         opening.sightings += 1
@@ -67,9 +71,9 @@ class Openings:
         """Choose an opening that has seldom been tried, and return one of its ways, preferably a
         short one."""
         groups = [list(by_path.values()) for by_path in self._by_step.values()]
-        weights = [1 / (1 + sum(each.tries for each in group)) ** 3 for group in groups]
-        (group,) = rng.choices(groups, weights)
-        (opening,) = rng.choices(group, [1 / (1 + each.tries) ** 3 for each in group])
+        tries = [sum(opening.tries for opening in group) for group in groups]
+        (group,) = rng.choices(groups, [1 / (1 + count) ** 3 for count in tries])
+        (opening,) = rng.choices(group, [1 / (1 + member.tries) ** 3 for member in group])
         opening.tries += 1
         return min(rng.choices(opening.ways, k=2), key=len)
 

@@ -44,6 +44,7 @@ class Pauses:
 
     def seconds_until(self, timer: Timer) -> float:
         """Return the wait for a timer, rounded up to a millisecond."""
+        # Negating before and after `//` rounds up. Whole seconds are returned as an int.
         wait_ms = max(0, -((self._run.scenario.time_ns - timer.deadline_ns) // 1_000_000))
         return wait_ms / 1_000 if wait_ms % 1_000 else wait_ms // 1_000
 
@@ -74,6 +75,7 @@ class Pauses:
         as for "a day before the show"."""
         rng = self._rng
         now = self._run.scenario.now
+        # The actor's scalars, by type and then by field. Only the last value of a field is used.
         values = self._run.described(*address).values
         moments = [held[-1] for held in values.get(datetime, {}).values() if held[-1].tzinfo]
         for held in values.get(date, {}).values():

@@ -55,31 +55,39 @@ class Prospects:
         if self._added < len(self._edges) / 3:
             return
         # Count the edges by step, by step and former kind, and by resulting kind.
-        counts, prospects = defaultdict[object, int](int), defaultdict[Kind, float](float)
+        counts = defaultdict[object, int](int)
         for (name, before, after), count in self._edges.items():
-            for part in (name, (name, before), after):
-                counts[part] += count
+            counts[name] += count
+            counts[name, before] += count
+            counts[after] += count
+        prospects = defaultdict[Kind, float](float)
         # A kind's own prospect is high if a rare step has left it, or if it has seldom been
         # reached.
         for (name, before, after), count in self._edges.items():
             prospects[before] = max(prospects[before], (count * counts[name]) ** -0.5)
             prospects[after] = max(prospects[after], DISCOUNT / counts[after])
-        absent = ABSENT.kind  # The surveyor interns kinds, so they can be compared by identity.
+        # This is the kind of an actor that does not exist. survey.py interns kinds, so they can be
+        # compared by identity.
+        absent = ABSENT.kind
         # A kind inherits the discounted prospect of each other kind that it leads to.
         moves = dict.fromkeys(
             (before, after)
             for _, before, after in self._edges
             if after is not absent and after is not before
         )
-        for before, after in [*moves] * STEPS_MAX:
-            if (discounted := DISCOUNT * prospects[after]) > prospects[before]:
-                prospects[before] = discounted
+        for _ in range(STEPS_MAX):
+            for before, after in moves:
+                prospects[before] = max(prospects[before], DISCOUNT * prospects[after])
+        self._of_kinds = prospects
+        self._added = 0
         # Finally, compute the two averages that `of` returns.
-        self._of_kinds, self._of_steps, self._added = prospects, {}, 0
+        self._of_steps = {}
         for (name, before, after), count in self._edges.items():
             reached = 0.0 if after is absent else prospects[after]
             ratio = 1 if before is absent else reached / prospects[before]
             gain, kept = self._of_steps.get((name, before), (0.0, 0.0))
             share = count / counts[name, before]
-            gain += share * reached * (before is not after and ratio >= 1)
-            self._of_steps[name, before] = gain, kept + share * max(KEPT_MIN, min(1, ratio))
+            if before is not after and ratio >= 1:
+                gain += share * reached
+            kept += share * max(KEPT_MIN, min(1, ratio))
+            self._of_steps[name, before] = gain, kept

@@ -50,6 +50,7 @@ class Renaming:
         if not isinstance(step, Ask) or not self._ids:
             return step
         actor = self._run.setup.route_of(step).actor
+        # Keys that are tuples or enums stay, and so do keys and callers that the user has listed.
         if not actor.has_text_keys and actor.name not in self._values.keys:
             step = evolve(step, key=self.key(actor.name, step.key))
         if self._values.callers is CALLERS:

@@ -40,6 +40,7 @@ def repeated_steps(way: History) -> Iterator[Beginning]:
     duplicates at once.
     """
     positions = [at for at, step in enumerate(way) if isinstance(step, Ask)]
+    # A step's `ids` are the ids that it has produced, so a step with ids has created something.
     for at in sorted(positions, key=lambda at: not way[at].ids):
         yield partial(_side_by_side, way=way, first=at)
         yield partial(_one_after_the_other, way=way, first=at)

@@ -7,6 +7,12 @@ of them.
 
 A run also keeps a description of each actor (survey.py), and records which actors each step has
 read and written. From that record, landmarks.py finds the steps that a later step depends on.
+
+A *history* is a sequence of simulated steps (steps.py). A `Run` takes them on a `Trial`, which is a
+`Scenario` (an App in one process, with its invariants) that leaves out the slow checks.
+
+An actor is identified in two forms. The machine uses a pair of a type id and an encoded key. The
+search uses an `Address`, which is the class's name and the decoded key. `address_of` converts.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -105,8 +111,9 @@ class Trial(steps.BoundedScenario):
         changed: set[tuple[int, bytes]] = set()
         self.machine.observe(changed=changed)
         egress = Folded.apply(self, kind, body)
-        for id, _ in changed:
-            lookup = self._cached[1].get(self.app.actor_types[id].cls)
+        _, lookups = self._cached
+        for type_id, _ in changed:
+            lookup = lookups.get(self.app.actor_types[type_id].cls)
             if isinstance(lookup, CachedLookup):
                 lookup.results.clear()
         if changed and self.changed is not None:
@@ -119,17 +126,21 @@ class Trial(steps.BoundedScenario):
         if not (self.checks_invariants and self._invariants):
             return
         context: Any = self.machine.context
-        if context is not self._cached[0]:
-            self._cached = context, cached_lookups(self.machine)
+        cached_context, lookups = self._cached
+        if context is not cached_context:
+            lookups = cached_lookups(self.machine)
+            self._cached = context, lookups
         # Only the invariants use the caching lookups. Handlers get the machine's own back.
-        own, context._lookups = context._lookups, self._cached[1]
+        own = context._lookups
+        context._lookups = lookups
         try:
             super().check_invariants()
         finally:
             context._lookups = own
 
     def _ensure_session(self, caller: str) -> None:
-        lines, self.lines = self.lines, Trial.lines  # No handler runs, and tracing is slow.
+        # No handler runs, and tracing is slow. `Trial.lines` is the default, which traces nothing.
+        lines, self.lines = self.lines, Trial.lines
         super()._ensure_session(caller)
         self.lines = lines
 
@@ -211,6 +222,7 @@ class Run:
 
         reply = steps.run(step, scenario, self.setup)
         if scenario.refusal is not None:
+            # The step may still have the ids of the history from which it was copied.
             self.history[-1] = evolve(step, ids=()) if step.ids else step
             return
         is_query = False
@@ -240,6 +252,7 @@ class Run:
             self._add_change(step, jobs_count)
 
     def _add_change(self, step: Step, jobs_count: int) -> None:
+        """Add a step to `changes`. `jobs_count` is how many jobs there were before the step."""
         self.read += self.touched
         if isinstance(step, RunJobs | Pause):
             self.read.append(JOBS)
@@ -259,7 +272,8 @@ class Run:
         named = [(route.actor.name, step.key)]
         if classes := [name for name in self.actors if name in code.names]:
             ids = [step.key, step.caller, *ids_in(step.message)]
-            ids += (id for id in self.described(*named[0]).roles if type(id) in (str, UUID))
+            held = self.described(route.actor.name, step.key).roles  # Each scalar in the actor.
+            ids += (id for id in held if type(id) in (str, UUID))
             for name in classes:
                 keys = (*ids, *code.keys.get(name, ()))
                 named += ((name, key) for key in keys if key in self.actors[name])
@@ -275,7 +289,9 @@ class Run:
         alike = [effect for effect in pending_effects(self.scenario) if effect.cls is step.effect]
         if not alike:
             return None
-        return self.address_of(*alike[min(step.number, len(alike) - 1)].owner)
+        # If fewer effects are pending than the step's number needs, it finishes the last one.
+        effect = alike[min(step.number, len(alike) - 1)]
+        return self.address_of(*effect.owner)
 
     def dated_actors(self) -> list[Address]:
         """Return the last-touched actor of each class, if that actor holds a date."""
@@ -302,7 +318,9 @@ class Run:
 
     def name_of(self, timer: Timer) -> str:
         """The name of a timer's message, or of the effect that it stands for."""
-        id = (decode_effect(timer.body) if timer.message_id == EFFECT else timer).message_id
+        id = timer.message_id
+        if id == EFFECT:
+            id = decode_effect(timer.body).message_id
         return getattr(self.scenario.app.messages.get(id), "__qualname__", "")
 
     def _outdated(self) -> list[tuple[int, bytes]]:
@@ -326,34 +344,41 @@ class Run:
         """
         state = self.scenario.machine.state
         now = self.scenario.now
-        pending: dict[tuple[int, bytes], list[str]] = {at: [] for at in (*changed, *outdated)}
-        for timer in state.timers.by_id.values() if pending else ():
-            if timer.owner in pending:
-                pending[timer.owner].append(self.name_of(timer))
+        # The names of the timers and effects of each actor that is to be described.
+        pending: dict[tuple[int, bytes], list[str]] = {actor: [] for actor in (*changed, *outdated)}
+        if pending:
+            for timer in state.timers.by_id.values():
+                if timer.owner in pending:
+                    pending[timer.owner].append(self.name_of(timer))
         ids: list[tuple[str, Key]] = []
-        for id, encoded in sorted(pending):
-            name, key = address = self.address_of(id, encoded)
-            if self.scenario.app.actor_types[id].is_keyless:
+        for type_id, encoded in sorted(pending):
+            address = self.address_of(type_id, encoded)
+            name, key = address
+            if self.scenario.app.actor_types[type_id].is_keyless:
                 continue
             known = self.actors.setdefault(name, {})
             before = self.former[address] = known.get(key, ABSENT)
             after = ABSENT
-            # Take it out, so that it comes last again, as the most recently touched.
-            if (id, encoded) in changed:
+            was_reached = (type_id, encoded) in changed
+            # Take the actor out, so that it comes last again, as the most recently touched.
+            if was_reached:
                 known.pop(key, None)
-            if (instance := state.actors[id].get(encoded)) is not None:
-                after = known[key] = self.surveyor.describe(instance, pending[id, encoded], now)
+            instance = state.actors[type_id].get(encoded)
+            if instance is not None:
+                after = self.surveyor.describe(instance, pending[type_id, encoded], now)
+                known[key] = after
                 if before is ABSENT:
                     ids.append((name, key))
                 else:
                     after.repeats = before.repeats
-            if (id, encoded) in changed or (before is not ABSENT and before.facts != after.facts):
+            if was_reached or (before is not ABSENT and before.facts != after.facts):
                 self.touched.append(address)
             if before.content != after.content:
                 self.written.append(address)
-                fresh = [id for id in after.roles if id not in self._stored]
-                ids += (("field", id) for id in fresh if _is_unguessable(id))
-                self._stored.update(fresh)
+                # The keys of `roles` are all scalars in the actor.
+                new_values = [value for value in after.roles if value not in self._stored]
+                ids += (("field", value) for value in new_values if _is_unguessable(value))
+                self._stored.update(new_values)
         return ids
 
 

@@ -1,6 +1,11 @@
 """`Scenario`: a `Folded` that also does what production does to an App, and checks its invariants.
 
-The tests that `simulate` prints and that the console copies are written with it.
+A `Folded` (testing.py) runs an App in one process, without a cluster. A `Scenario` adds restarts,
+commands from older builds, imported messages, and *posts* (commands for another cluster) that come
+back. The tests that `simulate` prints and that the console copies are written with it.
+
+Two helpers of `Folded` recur here. `_turn` puts this machine's rules in force, which encoding and
+decoding depend on. `_wait_for_timers` fires overdue timers before a request, as a cluster would.
 
 The methods whose names begin with `given` change the state directly, outside the log. So each call
 is *noted*, which lets a simulation repeat it, and the next entry first takes a snapshot, from which
@@ -128,7 +133,8 @@ class Scenario(Folded):
     def _note(self, method: str, *arguments: object, **keywords: object) -> None:
         given = {name: value for name, value in keywords.items() if value not in (None, "")}
         self.noted_calls.append(NotedCall(len(self.log), method, arguments, given))
-        self._needs_checkpoint |= method.startswith("given")
+        if method.startswith("given"):
+            self._needs_checkpoint = True
 
     def connect(self, caller: str) -> None:
         """Open a caller's session now, instead of at their first request. This shifts the log
@@ -168,6 +174,7 @@ class Scenario(Folded):
             return super().ask(key, command, caller=caller)
         self._wait_for_timers()
         self._ensure_session(caller)
+        # Encode the command with the older App, as a client that has not been updated would.
         with self._turn():
             self.app = older.numbered(self.machine.state.ids)
             try:
@@ -208,6 +215,7 @@ class Scenario(Folded):
             key_type, route.actor.encode_key(key), id, route.versions.current, body
         )
         before = self.ask_system(requests.ReadSource(IMPORTED)).source
+        # An import names the stream's previous position and its new one.
         positions = before.position, str(before.taken + 1)
         failures = self.machine.failures.counts.total()
         self.ask_system(
@@ -215,7 +223,7 @@ class Scenario(Folded):
         )
         self._raise_if_failed_since(failures)
         source = self.machine.state.streams.sources[IMPORTED]
-        if source.set_aside > before.set_aside:
+        if source.set_aside > before.set_aside:  # That is the count of dead letters.
             raise Rejected(source.dead_letters[-1].reason)
 
     def attempt(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
@@ -333,11 +341,14 @@ class Scenario(Folded):
         self._note("given", key, actor)
         state, type_ = self.machine.state, self.app.actor_type(type(actor))
         instances, encoded = state.actors[type_.id], self.app.encode_key(type_.cls, key)
-        state.actors_count += encoded not in instances
+        if encoded not in instances:
+            state.actors_count += 1
         shape = self.app.shapes.classes[type_.cls]
+        # An actor that shares objects must be stored as a serialized graph. The snapshot in
+        # `restart` does that only if the actor has been adopted as a graph.
         with self._turn():
             if not type_.graph_codec.is_always and shape.needs_graph_format(actor):
-                shape.adopt_anew(actor)  # Only a graph is stored in the serialized graph format.
+                shape.adopt_anew(actor)
         instances[encoded] = actor
         self._invariants = None
         self.restart()
@@ -403,7 +414,8 @@ class Scenario(Folded):
         self._note("given_position", index, ordinal, caller=caller)
         self._invariants = None
         self._ensure_session(caller)
-        self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal
+        self.machine.state.index = index - 1
+        self._padding = IGNORED_SLOT * ordinal
 
     def given_uuids(self, *uuids: UUID) -> None:
         """Make `context.uuid()` return these values in the next step. A cluster's UUIDs depend on

@@ -35,6 +35,7 @@ class Shortener:
 
     def shorten(self, way: list[Step], goal: set[Line]) -> list[Step]:
         """Return a part of the way whose last step still succeeds and runs the lines in `goal`."""
+        # First try to remove all steps of each frequent name at once, and then single steps.
         for name, count in Counter(map(name_of, way[:-1])).items():
             if count > 2:
                 others = [step for step in way[:-1] if name_of(step) != name]
@@ -83,8 +84,8 @@ class Shortener:
             except Exception:  # noqa: BLE001 - the history that follows this way will report it
                 return way
             renaming.learn(step, run.history[-1])
-            is_lost = isinstance(step, Finish) and not run.touched
-            if is_lost or run.scenario.refusal is not None:
+            missed_its_effect = isinstance(step, Finish) and not run.touched
+            if missed_its_effect or run.scenario.refusal is not None:
                 self._needed.add((removed, name_of(step)))
                 return None
         if goal <= run.lines.path:

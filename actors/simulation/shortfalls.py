@@ -34,8 +34,11 @@ class Shortfalls:
         many timers fired."""
         scenario = run.scenario
         self._histories += 1
-        self._busy_pauses += was_too_busy
+        if was_too_busy:
+            self._busy_pauses += 1
         self._steps += len(run.history)
+        # A history with many log entries costs more of the budget than it has steps (guidance.py).
+        # That excess is blamed on the timer that has fired last.
         excess = len(scenario.log) // ENTRIES_PER_STEP - len(run.history)
         if excess > 0 and scenario.last_timer_id != EFFECT:
             route = scenario.app.timers.get(scenario.last_timer_id)

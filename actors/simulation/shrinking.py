@@ -50,7 +50,8 @@ class _Shrinker:
         """Continue with the candidate if it fails, as it is or with the ids that it now produces."""
         if not self.fails(candidate):
             current = self.generator.with_current_ids(candidate)
-            # If no id has changed, the history is only a prefix of the one that has just passed.
+            # If no id has changed, `current` is the candidate or a prefix of it. The candidate has
+            # just run without failing, so `current` need not be tried.
             if current == candidate[: len(current)] or not self.fails(current):
                 return False
             candidate = current
@@ -72,6 +73,7 @@ class _Shrinker:
                     return
 
     def join_pauses(self) -> None:
+        """Try to replace two adjacent pauses by one of their total length, of either kind."""
         for at in reversed(range(len(self.history))):
             pauses = [step for step in self.history[at : at + 2] if isinstance(step, Pause)]
             if len(pauses) == 2:
@@ -91,6 +93,7 @@ class _Shrinker:
                     pass
 
     def simplify(self) -> None:
+        """Replace each step by simpler ones, until none of those fails."""
         at = 0
         while at < len(self.history):
             simpler = _simpler(self.history[at], self.generator)
@@ -141,5 +144,8 @@ def _rounder(seconds: float) -> list[float]:
         for unit_s in units_s
         for count in (1, 2, 3, seconds // unit_s, seconds // unit_s + 1)
     }
-    rounder = (each for each in lengths_s if 0 < each <= 2 * seconds)
-    return sorted((each for each in rounder if effort(each) < effort(seconds)), key=effort)
+    rounder = (candidate_s for candidate_s in lengths_s if 0 < candidate_s <= 2 * seconds)
+    return sorted(
+        (candidate_s for candidate_s in rounder if effort(candidate_s) < effort(seconds)),
+        key=effort,
+    )

@@ -77,11 +77,9 @@ class FunctionText:
             text = f"{{{', '.join(f'{self.of(key)}: {self.of(item)}' for key, item in pairs)}}}"
             if cls is defaultdict:
                 return f"{self.name('collections', 'defaultdict')}(None, {text})"
-            return (
-                f"{self.name(cls.__module__, cls.__name__)}({text})"
-                if cls in (Table, Counter)
-                else text
-            )
+            if cls in (Table, Counter):
+                return f"{self.name(cls.__module__, cls.__name__)}({text})"
+            return text
         if is_named_tuple(cls):
             items = ", ".join(map(self.of, value))
             return f"{self.name(cls.__module__, cls.__qualname__)}({items})"
@@ -91,10 +89,11 @@ class FunctionText:
             return self._collection(cls, [self.of(item) for item in cast(Iterable[Any], value)])
         if cls is float and not math.isfinite(value):
             return f'float("{value}")'
-        if cls is str:
+        if cls is str:  # Use double quotes, unless the string has quotes of its own.
             return repr(value) if {"'", '"'} & set(value) else f'"{repr(value)[1:-1]}"'
         if isinstance(value, timedelta):
             return f"{self.name('datetime', 'timedelta')}({_units_of(value)})"
+        # Anything else is written by `repr`. Note the imports that its text needs.
         if cls is ZoneInfo or isinstance(getattr(value, "tzinfo", None), ZoneInfo):
             self.module("zoneinfo")
         if isinstance(value, date | time):
@@ -132,7 +131,8 @@ class FunctionText:
         if issubclass(cls, list):
             return f"[{', '.join(items)}]"
         if issubclass(cls, tuple):
-            return f"({', '.join(items)}{',' * (len(items) == 1)})"
+            comma = "," if len(items) == 1 else ""
+            return f"({', '.join(items)}{comma})"
         text = f"{{{', '.join(sorted(items))}}}" if items else "set()"
         return f"frozenset({text})" if issubclass(cls, frozenset) else text
 
@@ -143,5 +143,6 @@ def _units_of(duration: timedelta) -> str:
     arguments: list[str] = []
     for unit in ("days", "hours", "minutes", "seconds", "milliseconds", "microseconds"):
         count, rest = divmod(rest, timedelta(**{unit: 1}))
-        arguments += [f"{unit}={sign * count}"] if count else []
+        if count:
+            arguments.append(f"{unit}={sign * count}")
     return ", ".join(arguments)

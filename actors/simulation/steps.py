@@ -7,6 +7,9 @@ any part of a history is a history, which is what shrinking needs.
 To *shrink* a failing history is to leave out or simplify its steps for as long as it still fails. A
 *fixture* is a Scenario that the user has prepared, from whose steps histories may begin. A *pause*
 is a step in which time passes.
+
+The steps are plain data. `begin` creates a scenario, `run` takes one step on it, `replay` takes a
+whole history, and `write_test` writes a history as a test.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -267,6 +270,7 @@ def run(step: Step, scenario: BoundedScenario, setup: Setup) -> Any:
     """Take a step, and return its reply if it has one. Raises if the App has a bug."""
     match step:
         case Ask():
+            # A command of the new version does nothing before the upgrade.
             for app in scenario.apps:
                 if app.id_of(step.message.__class__):
                     return scenario.attempt(step.key, step.message, caller=step.caller)
@@ -345,7 +349,8 @@ def write_test(
     # A first replay shows whether the test needs `skip_idle=True` at all. The second one, below,
     # writes each line just before its step runs, since a line may depend on the state at that
     # moment.
-    has_skipped_runs = replay(history, setup)[0].has_skipped_runs
+    replayed, _ = replay(history, setup)
+    has_skipped_runs = replayed.has_skipped_runs
 
     def write(step: Step, scenario: Scenario) -> None:
         match step:
@@ -388,8 +393,11 @@ def write_test(
 
 def _effect_at(step: Finish, scenario: Scenario) -> int | None:
     """Return the position in `scenario.effects` of the effect that this step finishes, if any."""
-    effects = [at for at, effect in enumerate(scenario.effects) if type(effect) is step.effect]
-    return effects[min(step.number, len(effects) - 1)] if effects else None
+    positions = [at for at, effect in enumerate(scenario.effects) if type(effect) is step.effect]
+    if not positions:
+        return None
+    # If fewer effects are pending than the step's number needs, it finishes the last one.
+    return positions[min(step.number, len(positions) - 1)]
 
 
 def _invariants_argument(invariants: Iterable[Invariant], source: FunctionText) -> str:
