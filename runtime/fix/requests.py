@@ -4,6 +4,11 @@ A *member* is a counterparty that logs on, and its *session* is the actor in the
 its sequence numbers. This module checks all that needs no replicated state: the header, the
 dictionary if there is one, and the app's classes. A command carries only fields that the session or
 a class declares, so a password cannot reach the log.
+
+`Translator.request` is the main function. A *tag* is the number of a FIX field, and a *CompID* is
+the name of one side. An *administrative* message belongs to FIX's session layer, as a Logon or a
+Heartbeat does. A message's *number* is its sequence number. Calling a method on the session's
+class, as in `session.fix_heartbeat(header)`, only builds the command, and does not run it.
 """
 
 from __future__ import annotations
@@ -52,6 +57,7 @@ REVERSE_ROUTE = REVERSE_ADDRESS | {115: 128, 116: 129, 144: 145, 128: 115, 129: 
 OnBehalfOf and DeliverTo tags, since a Reject goes back through the third parties that the message
 came through."""
 ID_MAX = 64
+"""The length to which an id from a member is cut before it goes into a command."""
 GROUP_TAGS = frozenset((372, 385, 628, 629, 630))
 """The tags of the standard repeating groups. They are the only ones that an administrative message
 may repeat, apart from user-defined tags."""
@@ -115,10 +121,14 @@ class Translator:
     conflict."""
 
     session: Any
+    """The app's subclass of Session."""
     comp_id: str
+    """This side's CompID."""
     dictionary: Dictionary | None = None
     handlers: dict[str, tuple[Layout, Any]] = field(init=False)
+    """For each MsgType that the app handles, the layout of its class, and its handler."""
     data_tags: dict[int, int] = field(init=False)
+    """For the tag of each length field, the tag of the raw data whose length it gives."""
 
     def __attrs_post_init__(self) -> None:
         self.handlers = handlers_of(self.session)
@@ -134,7 +144,8 @@ class Translator:
         refusal as unsupported.
         """
         values = frame.values
-        type, has_repeats = frame.fields[0][1], len(values) < len(frame.fields)
+        _, type = frame.fields[0]  # The first field is always MsgType.
+        has_repeats = len(values) < len(frame.fields)
         if frame.fault is not None:
             raise frame.fault
         if self.dictionary is not None and type not in self.dictionary.messages:
@@ -146,12 +157,11 @@ class Translator:
             _check_repeats(frame.fields, type in ADMINISTRATIVE)
         if self.dictionary is not None:
             self.dictionary.check(type, frame.fields)
-        if (values.get(Tag.SENDER_COMP_ID), values.get(Tag.TARGET_COMP_ID)) != (
-            sender,
-            self.comp_id,
-        ):
+        comp_ids = values.get(Tag.SENDER_COMP_ID), values.get(Tag.TARGET_COMP_ID)
+        if comp_ids != (sender, self.comp_id):
             for tag in (Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID):
-                # A missing CompID is rejected here, and does not end the session.
+                # This raises for a missing CompID. Unlike a wrong one, that does not end the
+                # session.
                 _value(values, tag)
             raise Invalid(Reason.COMP_ID)
         header.sent_us = round(_first_sent_s(type, values, time_s) * 1e6)
@@ -177,17 +187,20 @@ class Translator:
             request.command = session.fix_heartbeat(header, _value(values, Tag.TEST_REQ_ID))
         elif type == RESEND_REQUEST:
             first = _number(values, Tag.BEGIN_SEQ_NO, 0)
-            if 0 < (last := _number(values, Tag.END_SEQ_NO, 0)) < first:
+            last = _number(values, Tag.END_SEQ_NO, 0)
+            if 0 < last < first:
                 raise Invalid(Reason.OUT_OF_RANGE, Tag.END_SEQ_NO)
             request.resend = first, last
             # A ResendRequest is served whatever its number, or two sides that both have a gap would
-            # deadlock.
-            request.command = session.fix_heartbeat(Header(header.connection, header.number, True))
+            # deadlock. Marking it as a duplicate makes a number that is too low harmless.
+            as_duplicate = Header(header.connection, header.number, is_duplicate=True)
+            request.command = session.fix_heartbeat(as_duplicate)
         elif type in (REJECT, BUSINESS_REJECT):
             number, text = values.get(Tag.REF_SEQ_NUM, "?"), values.get(Tag.TEXT, "")
             request.complaint = f"rejected message {number[:20]!r}: {text[:200]!r}"
         elif type == SEQUENCE_RESET:
             number = _value(values, Tag.NEW_SEQ_NO, _read_integer)
+            # A gap fill waits for its turn. A plain reset acts at once, whatever its number.
             request.is_ordered = _flag(values, Tag.GAP_FILL_FLAG)
             request.command = session.fix_sequence_reset(header, number, request.is_ordered)
         elif type == LOGOUT:
@@ -199,10 +212,11 @@ class Translator:
     def logon(self, header: Header, logon: Logon, *, resets: bool = False) -> Request:
         """Return the request for a Logon. `resets` says whether the acceptor's options reset the
         numbers."""
-        # A Logon acts at once, whatever its number. So the two False below are `is_handled` and
-        # `is_ordered`.
-        terms = header, logon.heartbeat_s, resets or logon.asks_for_reset, logon.asks_for_reset
-        request = Request(header, LOGON, self.session.fix_logon(*terms), False, False, logon=logon)
+        restarts_numbers = resets or logon.asks_for_reset
+        terms = header, logon.heartbeat_s, restarts_numbers, logon.asks_for_reset
+        command = self.session.fix_logon(*terms)
+        # A Logon acts at once, whatever its number.
+        request = Request(header, LOGON, command, is_ordered=False, logon=logon)
         if logon.next_expected:
             request.fallback = request.command
             request.command = self.session.fix_resume(*terms, logon.next_expected)
@@ -225,7 +239,8 @@ class Translator:
     def refusal(self, request: Request, text: str) -> Request:
         """Return the request that rejects a message whose handler has failed."""
         handled: Any = request.command
-        reference = self.handlers[request.type][0].reference(handled.message)[:200]
+        layout, _ = self.handlers[request.type]
+        reference = layout.reference(handled.message)[:200]
         command = self.session.fix_refuse(request.header, request.type, reference, OTHER, text)
         return Request(request.header, request.type, command, read_s=request.read_s)
 
@@ -269,18 +284,23 @@ def _first_sent_s(type: str, values: dict[int, str], time_s: float) -> float:
         return sent_s
     if not _flag(values, Tag.POSS_DUP_FLAG) or type == SEQUENCE_RESET:
         return sent_s
-    if (first_s := _value(values, Tag.ORIG_SENDING_TIME, _read_time_s)) > sent_s:
+    # The message is a resend, so it must say when it was first sent.
+    first_s = _value(values, Tag.ORIG_SENDING_TIME, _read_time_s)
+    if first_s > sent_s:
         raise Invalid(Reason.SENDING_TIME)
     return first_s
 
 
 def _logon(values: dict[int, str], header: Header) -> Logon:
     heartbeat_s = _number(values, Tag.HEART_BT_INT, 0, HEARTBEAT_MAX_S)
-    _number(values, Tag.ENCRYPT_METHOD, 0, 0)
-    if (asks_for_reset := _flag(values, Tag.RESET_SEQ_NUM_FLAG)) and header.number != 1:
+    _number(values, Tag.ENCRYPT_METHOD, least=0, most=0)  # Only 0, no encryption, is allowed.
+    asks_for_reset = _flag(values, Tag.RESET_SEQ_NUM_FLAG)
+    if asks_for_reset and header.number != 1:
         raise Invalid(Reason.OUT_OF_RANGE, Tag.MSG_SEQ_NUM)
-    tag = Tag.NEXT_EXPECTED_MSG_SEQ_NUM
-    return Logon(heartbeat_s, asks_for_reset, _number(values, tag, 1) if tag in values else 0)
+    next_expected = 0
+    if Tag.NEXT_EXPECTED_MSG_SEQ_NUM in values:
+        next_expected = _number(values, Tag.NEXT_EXPECTED_MSG_SEQ_NUM, least=1)
+    return Logon(heartbeat_s, asks_for_reset, next_expected)
 
 
 def _number(values: Mapping[int, str], tag: int, least: int, most: int = 1 << 63) -> int:

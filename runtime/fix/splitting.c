@@ -74,11 +74,15 @@ static int note_fault(const struct splitter *splitter, struct message *message, 
 static int extend_data(const struct splitter *splitter, struct message *message, PyObject *tag, struct text *value)
 {
     int is_data = message->data_tag ? PyObject_RichCompareBool(tag, message->data_tag, Py_EQ) : 0;
-    if (is_data <= 0)
-        return is_data == 0;
+    if (is_data < 0)
+        return 0; /* The comparison has raised an exception. */
+    if (!is_data)
+        return 1;
     while (length_of(*value) < message->data_length && !message->has_ended)
         value->end = take_part(message).end;
-    return length_of(*value) == message->data_length || note_fault(splitter, message, REASON_FORMAT, tag);
+    if (length_of(*value) == message->data_length)
+        return 1;
+    return note_fault(splitter, message, REASON_FORMAT, tag);
 }
 
 static int add_field(const struct splitter *splitter, struct message *message, PyObject *tag, struct text value)
@@ -93,6 +97,7 @@ static int add_field(const struct splitter *splitter, struct message *message, P
     if (!is_added)
         return 0;
     message->last_tag = tag;
+    /* If this is a length field, note which data field it announces. An unreadable length matches no data. */
     message->data_tag = PyDict_GetItem(splitter->data_tags, tag);
     if (message->data_tag && !parse_integer(value, &message->data_length))
         message->data_length = -1;
@@ -122,7 +127,7 @@ static int begins_with_type(struct text body)
     return take_digits(&body, INTEGER_DIGITS_MAX, &tag) && tag == 35 && take_literal(&body, "=");
 }
 
-/* The first value of each tag. */
+/* A dict with the first value of each tag. The loop runs backwards, so that an earlier value replaces a later one. */
 static PyObject *new_values(PyObject *fields)
 {
     PyObject *values = PyDict_New();
@@ -229,6 +234,8 @@ static int is_intact(const struct start *start, struct text trailer)
 /* Each of the next two functions takes the message that begins at `start`, and moves `unread` past what it has used.
  * If more bytes are needed, it leaves `unread` at the start. */
 
+/* Split only the first HEAD_BYTES of a message that is too large, so that it can be rejected by its type and number. The
+ * search for the next start then skips its body. */
 static int take_oversized(const struct splitter *splitter, const struct start *start, struct text *unread)
 {
     if (unread->end - start->body < HEAD_BYTES)
@@ -242,19 +249,20 @@ static int take_oversized(const struct splitter *splitter, const struct start *s
 
 static int take_message(const struct splitter *splitter, const struct start *start, struct text *unread)
 {
-    Py_ssize_t received = unread->end - start->body, received_max = splitter->body_bytes_max + TRAILER_BYTES_MAX;
+    Py_ssize_t received = unread->end - start->body;
+    Py_ssize_t received_max = splitter->body_bytes_max + TRAILER_BYTES_MAX;
     if (received < start->body_length)
         return 1;
     /* Search for the trailer from where the body should end. If the length was too small, it comes later. But give
      * up once even the largest message would have ended. */
-    int is_overdue = received >= received_max;
-    struct text tail = {start->body + start->body_length - 1, is_overdue ? start->body + received_max : unread->end};
+    int must_have_ended = received >= received_max;
+    struct text tail = {start->body + start->body_length - 1, must_have_ended ? start->body + received_max : unread->end};
     struct text trailer;
     if (find_trailer(tail, &trailer)) {
         unread->at = trailer.end;
         return is_intact(start, trailer) ? add_message(splitter, start, trailer.at) : add_garbled(splitter);
     }
-    if (!is_overdue)
+    if (!must_have_ended)
         return 1;
     unread->at = start->body + splitter->body_bytes_max;
     return add_garbled(splitter);
@@ -267,10 +275,11 @@ static int take_messages(const struct splitter *splitter, struct text *unread)
     while (find_start(*unread, &start)) {
         unread->at = start.at;
         int is_oversized = start.body_length > splitter->body_bytes_max;
-        if (!(is_oversized ? take_oversized : take_message)(splitter, &start, unread))
+        int succeeded = is_oversized ? take_oversized(splitter, &start, unread) : take_message(splitter, &start, unread);
+        if (!succeeded)
             return 0;
         if (unread->at == start.at)
-            return 1;
+            return 1; /* The message is incomplete. */
     }
     /* There is no complete start, but the last bytes may be the beginning of one. */
     if (length_of(*unread) > START_BYTES_MAX)

@@ -1,4 +1,9 @@
-"""Drives FIX sessions in `Folded`, through the acceptor's own code but without sockets."""
+"""Drives FIX sessions in `Folded`, through the acceptor's own code but without sockets.
+
+`Folded` runs an app in memory, for tests. The *acceptor* is the server that counterparties, called
+*members*, connect to, and a `Conversation` is its logic for one connection. `FoldedConnection`
+plays the acceptor's side, the *venue*, and `FixMember` plays the member's.
+"""
 
 from collections.abc import Iterable
 from typing import Any
@@ -47,7 +52,9 @@ class FoldedConnection:
             return failure
 
     def _write(self, now_s: float) -> bytes:
-        events, self._events_read = self.fold.events[self._events_read :], len(self.fold.events)
+        """Return the bytes for this connection's events that are new since the last call."""
+        events = self.fold.events[self._events_read :]
+        self._events_read = len(self.fold.events)
         return b"".join(
             self.conversation.write(event.message, event.time_ns, now_s)
             for event in events
@@ -110,6 +117,7 @@ class FixMember:
         if reset:
             self._next_in = self._next_out = 1
         translator = Translator(session_class(self._fold.app), VENUE)
+        # Each Logon lengthens the log, so this gives each connection another id.
         id = len(self._fold.log)
         conversation = Conversation(translator, id)
         self._connection = FoldedConnection(self._fold, conversation)
@@ -142,33 +150,38 @@ class FixMember:
         return messages
 
     def _send(self, type: str, body: str) -> None:
+        number = self._next_out
         self._next_out += 1
-        time_ns = self._fold.time_ns
-        self._exchange(frame(type, self._next_out - 1, self._comp_id, VENUE, time_ns, body))
+        self._exchange(frame(type, number, self._comp_id, VENUE, self._fold.time_ns, body))
 
     def _exchange(self, data: bytes = b"") -> None:
         """Send `data`, and take and answer all that the venue has written. An answer calls this
         method again."""
         if (connection := self._connection) is None:
             return
-        if (
-            session := session_class(self._fold.app)
-        ) is not connection.conversation.translator.session:
+        session = session_class(self._fold.app)
+        if session is not connection.conversation.translator.session:
             # The app has been upgraded.
             connection.conversation.translator = Translator(session, VENUE)
         data_tags = dict(connection.conversation.translator.data_tags)
         for layout in self._layouts.values():
             data_tags |= layout.data_tags()
-        frames = list(filter(None, Parser(data_tags).feed(connection.exchange(data))))
-        messages = [Received(each.fields[0][1], each.fields) for each in frames]
+        frames = Parser(data_tags).feed(connection.exchange(data))
+        messages: list[Received] = []
+        for parsed in frames:
+            if parsed is not None:  # None stands for a garbled message.
+                _, message_type = parsed.fields[0]
+                messages.append(Received(message_type, parsed.fields))
         is_in_turn = [self._take(message) for message in messages]
-        # Answer each ResendRequest (2) with a SequenceReset (4) that fills the gap.
+        # Answer each ResendRequest (2) with a SequenceReset (4) that fills the gap (tag 123), from
+        # the first number that is asked for (tag 7) up to this member's next one (tag 36).
         for request in (message for message in messages if message.type == "2"):
-            fill, time_ns = f"36={self._next_out}{SOH}123=Y{SOH}", self._fold.time_ns
+            fill = f"36={self._next_out}{SOH}123=Y{SOH}"
+            time_ns = self._fold.time_ns
             self._exchange(
                 frame("4", int(request[7]), self._comp_id, VENUE, time_ns, fill, time_ns)
             )
-        # Send a ResendRequest for all that is missing.
+        # Send a ResendRequest for all that is missing: from tag 7 on, without an end (16=0).
         if not all(is_in_turn):
             self._send("2", f"7={self._next_in}{SOH}16=0{SOH}")
         for message in messages:

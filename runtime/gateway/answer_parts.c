@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+/* AHEAD_BYTES_MAX limits how far parts fill the output, and so how much a later reply has to wait behind. */
 enum { AHEAD_BYTES_MAX = 256 * 1024, ANSWER_BYTES_MAX = 9 << 20 };
 
 struct queued_frame {
@@ -37,7 +38,8 @@ void connection_drop_parts(struct gateway *gateway, struct connection *connectio
 
 void connection_send_parts(struct gateway *gateway, struct connection *connection)
 {
-    uint32_t half = gateway->limits.output_bytes_max / 2, ahead_max = half < AHEAD_BYTES_MAX ? half : AHEAD_BYTES_MAX;
+    uint32_t half = gateway->limits.output_bytes_max / 2;
+    uint32_t ahead_max = half < AHEAD_BYTES_MAX ? half : AHEAD_BYTES_MAX;
     while (connection->first_part && connection->state == CONNECTION_OPEN) {
         const uint8_t *frame = connection->first_part->bytes;
         uint32_t waiting = connection->output_end - connection->output_start;
@@ -63,7 +65,10 @@ static void enqueue(struct gateway *gateway, struct connection *connection, cons
     }
     last->next = NULL;
     memcpy(last->bytes, frame, length);
-    *(connection->first_part ? &connection->last_part->next : &connection->first_part) = last;
+    if (connection->first_part)
+        connection->last_part->next = last;
+    else
+        connection->first_part = last;
     connection->last_part = last;
     connection->parts_bytes += length;
     gateway->report.output_bytes += length;
@@ -85,7 +90,7 @@ static void refuse_for_now(struct gateway *gateway, struct connection *connectio
 static void refuse_as_too_large(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
 {
     uint8_t error[WIRE_REPLY_BYTES + ERROR_BYTES_MAX];
-    uint32_t part_bytes = wire_length(answer - WIRE_HEADER_BYTES);
+    uint32_t part_bytes = wire_length(answer - WIRE_HEADER_BYTES); /* The part's own header precedes the answer. */
     uint16_t status = WIRE_STATUS_REPLY_TOO_LARGE;
     memcpy(error, answer, WIRE_REPLY_BYTES);
     int text_bytes = snprintf((char *)error + WIRE_REPLY_BYTES, ERROR_BYTES_MAX,

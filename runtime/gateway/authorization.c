@@ -1,5 +1,8 @@
-/* authorization: checks each request of a client against the role of its token. authorization.h has the terms and the
- * rules. */
+/* authorization: checks each request of a client against the role of its token. authorization.h has the rules.
+ *
+ * A *token* is a client's secret, and its *role* is a set of rights, stored as the rights that it `lacks`. A connection's
+ * `token` is 1 + the index of the token that it has presented, or 0. A *caller* is the end user on whose behalf a trusted
+ * client, such as a web server, makes a request. */
 #include "authorization.h"
 
 static int is_space(uint8_t byte)
@@ -78,9 +81,11 @@ static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *fra
         return message_id ? RIGHT_COMMANDS : system_needs(limits->system_command_needs, frame);
     /* A query that names a caller has WIRE_CALLER_FOLLOWS plus the name's length in its
      * `unanswered` field. */
-    case WIRE_QUERY:
-        return (wire_u32(frame + WIRE_UNANSWERED_AT) > WIRE_CALLER_FOLLOWS ? RIGHT_CALLERS : 0) |
-               (message_id ? 0 : system_needs(limits->system_query_needs, frame));
+    case WIRE_QUERY: {
+        int names_caller = wire_u32(frame + WIRE_UNANSWERED_AT) > WIRE_CALLER_FOLLOWS;
+        uint32_t needs = message_id ? 0 : system_needs(limits->system_query_needs, frame);
+        return names_caller ? needs | RIGHT_CALLERS : needs;
+    }
     case WIRE_OPEN: /* Its key is the caller. */
         return wire_u16(frame + WIRE_KEY_LENGTH_AT) ? RIGHT_CALLERS : 0;
     case WIRE_CLOSE:
@@ -124,6 +129,7 @@ static void answer(struct gateway *gateway, struct connection *connection, const
     uint8_t reply[WIRE_REPLY_BYTES + sizeof token->reason] = {0};
     uint32_t length = WIRE_REPLY_BYTES + token->reason_length;
     wire_header(reply, length, wire_type(frame) == WIRE_OPEN ? WIRE_REPLY : WIRE_ANSWER, 0);
+    /* Copy the session and the request number, which lie just before the `unanswered` field. */
     memcpy(reply + WIRE_SESSION_OFFSET, frame + WIRE_SESSION_OFFSET, WIRE_UNANSWERED_AT - WIRE_SESSION_OFFSET);
     if (wire_type(frame) == WIRE_OPEN) /* Its reply is number 0, even if it names a log index. */
         memset(reply + WIRE_REQUEST_OFFSET, 0, sizeof(uint64_t));

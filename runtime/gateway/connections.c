@@ -11,6 +11,10 @@
  * DONE when only its socket remains to be closed, and then FREE. Its *generation* changes whenever its number is freed
  * or reused, so that a stale reference can be recognized. It is *stalled* if its input has found no room at the
  * `destination`, which is the space for requests on their way to the replica.
+ *
+ * A connection's *protocol* (client_protocol.h) turns its input into *slots*, the messages for the replica's other
+ * processes. Its *routes* say which clients' sessions get their answers through it. The parts of this file are: the
+ * queues, opening and freeing, output, closing and timeouts, input, and hooks for tests without sockets.
  */
 #include "connections.h"
 #include "frame_connection.h"
@@ -49,7 +53,8 @@ static const char *const REASONS[] = {
 
 void queue_push(struct queue *queue, uint32_t number)
 {
-    queue->numbers[(queue->head + queue->count++) % queue->capacity] = number;
+    queue->numbers[(queue->head + queue->count) % queue->capacity] = number;
+    queue->count++;
 }
 
 void queue_push_front(struct queue *queue, uint32_t number)
@@ -74,6 +79,8 @@ static int queue_create(struct queue *queue, uint32_t capacity)
     return queue->numbers ? 0 : -1;
 }
 
+/* Tell the event loop whether there is input to process. That includes TLS handshakes that have begun, and those that
+ * still wait to (handshakes.c). */
 void gateway_count_ready(struct gateway *gateway)
 {
     gateway->report.ready = gateway->ready.count + gateway->handshakes.count + (gateway->newest_unanswered != NULL);
@@ -145,18 +152,20 @@ int gateway_close_session(struct gateway *gateway, const uint8_t *session)
 {
     if (gateway->report.sessions_to_close == SESSIONS_TO_CLOSE_MAX)
         return -1;
-    memcpy(gateway->sessions_to_close[gateway->report.sessions_to_close++], session, 16);
+    memcpy(gateway->sessions_to_close[gateway->report.sessions_to_close], session, 16);
+    gateway->report.sessions_to_close++;
     return 0;
 }
 
+/* Write a CLOSE slot for each session that `gateway_close_session` has listed, as far as there is room. */
 void gateway_write_closes(struct gateway *gateway, struct destination *to)
 {
     while (gateway->report.sessions_to_close && to->room - to->bytes >= WIRE_COMMAND_BYTES) {
         uint8_t *slot = to->at + to->bytes;
         memset(slot, 0, WIRE_COMMAND_BYTES);
         wire_header(slot, WIRE_COMMAND_BYTES, WIRE_CLOSE, 0);
-        memcpy(slot + WIRE_SESSION_OFFSET,
-               gateway->sessions_to_close[--gateway->report.sessions_to_close], 16);
+        gateway->report.sessions_to_close--;
+        memcpy(slot + WIRE_SESSION_OFFSET, gateway->sessions_to_close[gateway->report.sessions_to_close], 16);
         to->bytes += WIRE_COMMAND_BYTES;
     }
 }
@@ -221,17 +230,19 @@ void connection_release(struct gateway *gateway, struct connection *connection)
 
 /* --- output */
 
-/* Make room for `bytes` more after the queued output. For an error the buffer may exceed
- * output_bytes_max. */
+/* Make room for `bytes` more after the queued output, which lies between `output_start` and `output_end`. Returns that
+ * room, or NULL without memory. This checks no limit, since an error may exceed output_bytes_max. */
 static uint8_t *output_room(struct connection *connection, uint32_t bytes)
 {
     uint32_t waiting = connection->output_end - connection->output_start;
     if (connection->output_capacity - connection->output_end < bytes) {
-        uint32_t capacity = connection->output_capacity ? connection->output_capacity : 2048;
-        /* Moving the bytes is worth it only if at least half of the buffer was sent. */
-        int move = connection->output_start >= connection->output_capacity / 2 &&
-                   waiting + bytes <= connection->output_capacity;
-        if (!move) {
+        /* Moving the waiting bytes to the front is worth it only if at least half of the buffer was sent. */
+        int should_compact = connection->output_start >= connection->output_capacity / 2 &&
+                             waiting + bytes <= connection->output_capacity;
+        if (should_compact) {
+            memmove(connection->output, connection->output + connection->output_start, waiting);
+        } else {
+            uint32_t capacity = connection->output_capacity ? connection->output_capacity : 2048;
             while (capacity < waiting + bytes)
                 capacity *= 2;
             if (capacity == connection->output_capacity)
@@ -244,8 +255,6 @@ static uint8_t *output_room(struct connection *connection, uint32_t bytes)
             free(connection->output);
             connection->output = grown;
             connection->output_capacity = capacity;
-        } else {
-            memmove(connection->output, connection->output + connection->output_start, waiting);
         }
         connection->output_start = 0;
         connection->output_end = waiting;
@@ -281,6 +290,7 @@ void connection_send(struct gateway *gateway, struct connection *connection, con
         connection_flush(gateway, connection);
         waiting = connection->output_end - connection->output_start;
     }
+    /* A connection with large frames may have a higher limit (large_frames.c). */
     if (waiting + length > gateway->limits.output_bytes_max &&
         waiting + length > connection_output_limit(gateway, connection)) {
         connection_fail(gateway, connection, WIRE_SLOW_READER);
@@ -291,6 +301,7 @@ void connection_send(struct gateway *gateway, struct connection *connection, con
         memcpy(at, frame, length);
 }
 
+/* Remove bytes from the front of the output, once they are sent or dropped. A large buffer is freed when it is empty. */
 void connection_consume_output(struct gateway *gateway, struct connection *connection,
                                uint64_t bytes)
 {
@@ -310,11 +321,16 @@ void connection_consume_output(struct gateway *gateway, struct connection *conne
 }
 
 /* --- closing a connection. Its routes and subscriptions are removed by the next gateway_flush,
- * not here, since the caller may be iterating over them. */
+ * not here, since the caller may be iterating over them. There are three ways to close:
+ *
+ *   connection_done     sends nothing more
+ *   connection_hang_up  first sends the queued output
+ *   connection_fail     first sends the queued output and an error
+ */
 
 /* Move a connection to CLOSING or DONE, and drop its input. `forget` asks for the removal of its routes and
  * subscriptions. */
-static void end(struct gateway *gateway, struct connection *connection, uint8_t state)
+static void begin_closing(struct gateway *gateway, struct connection *connection, uint8_t state)
 {
     if (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_OPEN) {
         gateway->report.connections--;
@@ -335,7 +351,7 @@ static void end(struct gateway *gateway, struct connection *connection, uint8_t 
 void connection_done(struct gateway *gateway, struct connection *connection)
 {
     if (connection->state != CONNECTION_FREE && connection->state != CONNECTION_DONE)
-        end(gateway, connection, CONNECTION_DONE);
+        begin_closing(gateway, connection, CONNECTION_DONE);
 }
 
 void connection_fail(struct gateway *gateway, struct connection *connection, int error)
@@ -346,20 +362,21 @@ void connection_fail(struct gateway *gateway, struct connection *connection, int
         connection_hang_up(gateway, connection);
         return;
     }
-    end(gateway, connection, CONNECTION_CLOSING);
+    begin_closing(gateway, connection, CONNECTION_CLOSING);
     uint8_t *at = output_frame(gateway, connection, length);
     if (!at)
         return;
     memcpy(at, frame, length);
     gateway->report.errors++;
-    gateway->report.slow_readers += error == WIRE_SLOW_READER;
+    if (error == WIRE_SLOW_READER)
+        gateway->report.slow_readers++;
     if (connection->readable)
         connection_make_ready(gateway, connection); /* to discard what it still sends */
 }
 
 void connection_hang_up(struct gateway *gateway, struct connection *connection)
 {
-    end(gateway, connection, CONNECTION_CLOSING);
+    begin_closing(gateway, connection, CONNECTION_CLOSING);
     if (connection->readable)
         connection_make_ready(gateway, connection);
 }
@@ -404,21 +421,23 @@ static void expire_client(struct gateway *gateway, struct connection *connection
 {
     const struct client_protocol *protocol = connection->protocol;
     enum client_wait wait = protocol->waits ? protocol->waits(gateway, connection) : NOT_WAITING;
-    int greeting = connection->state == CONNECTION_GREETING;
-    uint64_t since_ns = greeting ? connection->since_ns : connection->received_ns;
-    uint64_t limit_ns = greeting ? gateway->limits.hello_ns : idle_ns_of(gateway, connection);
-    int is_overdue = limit_ns && has_elapsed(gateway->now_ns, since_ns, limit_ns);
+    int is_greeting = connection->state == CONNECTION_GREETING;
+    uint64_t since_ns = is_greeting ? connection->since_ns : connection->received_ns;
+    uint64_t limit_ns = is_greeting ? gateway->limits.hello_ns : idle_ns_of(gateway, connection);
+    int is_past_limit = has_elapsed(gateway->now_ns, since_ns, limit_ns);
+    int is_overdue = limit_ns && is_past_limit; /* An idle limit of 0 means that there is none. */
+    int is_silent_too_long = is_greeting ? is_past_limit : is_overdue;
+    int waits_for_gateway = connection->in_ready || connection->is_unanswered; /* to be read, or for TLS to begin */
     if (wait == WAITING_TOO_LONG)
         connection_fail(gateway, connection, WIRE_NO_ANSWER);
     else if (wait == NOT_WAITING && connection_waits_for_reader(connection))
         check_slow_reader(gateway, connection, is_overdue);
-    else if (wait == WAITING || connection->in_ready || connection->is_unanswered)
+    else if (wait == WAITING || waits_for_gateway)
         return; /* the client is waiting for the replica or for the gateway, so it is not idle */
     else if (connection_has_late_frame(gateway, connection))
         connection_fail(gateway, connection, WIRE_TOO_MANY_LARGE_FRAMES);
-    else if ((greeting || limit_ns) && has_elapsed(gateway->now_ns, since_ns, limit_ns) &&
-             !connection_has_unread(gateway, connection))
-        connection_fail(gateway, connection, greeting ? WIRE_NO_HELLO : WIRE_IDLE);
+    else if (is_silent_too_long && !connection_has_unread(gateway, connection))
+        connection_fail(gateway, connection, is_greeting ? WIRE_NO_HELLO : WIRE_IDLE);
 }
 
 void gateway_expire(struct gateway *gateway, uint64_t now_ns)
@@ -440,17 +459,17 @@ void gateway_expire(struct gateway *gateway, uint64_t now_ns)
 /* --- input */
 
 /* Keep the bytes of scratch that the protocol has not taken. */
-static void keep_leftover(struct gateway *gateway, struct connection *connection, uint64_t at,
+static void keep_leftover(struct gateway *gateway, struct connection *connection, uint64_t taken,
                           uint64_t bytes)
 {
     free(connection->leftover);
     connection->leftover = NULL;
-    connection->leftover_bytes = (uint32_t)(bytes - at);
-    if (bytes == at)
+    connection->leftover_bytes = (uint32_t)(bytes - taken);
+    if (bytes == taken)
         return;
-    connection->leftover = malloc(bytes - at);
+    connection->leftover = malloc(bytes - taken);
     if (connection->leftover)
-        memcpy(connection->leftover, gateway->scratch + at, bytes - at);
+        memcpy(connection->leftover, gateway->scratch + taken, bytes - taken);
     else
         connection_fail(gateway, connection, WIRE_OUT_OF_MEMORY);
 }
@@ -460,6 +479,8 @@ int connection_may_read(struct connection *connection)
     return !connection->protocol->may_read || connection->protocol->may_read(connection);
 }
 
+/* How many bytes the next read may bring. The leftover may grow to one frame plus one read. That frame is a small one,
+ * unless the connection has reserved memory for a large one (large_frames.c). */
 uint64_t connection_input_room(const struct gateway *gateway, const struct connection *connection)
 {
     uint64_t frame_bytes = connection->reserved_bytes ? connection->reserved_bytes : gateway_small_frame_bytes(gateway);
@@ -483,6 +504,8 @@ void connection_take(struct gateway *gateway, struct connection *connection, uin
         keep_leftover(gateway, connection, taken, bytes);
 }
 
+/* For tests: process these bytes as if they had come from the socket. Returns the bytes of the slots written, or -1 if
+ * the connection could not have read that much now. */
 int64_t gateway_feed(struct gateway *gateway, uint32_t number, const uint8_t *bytes,
                      uint64_t length, uint8_t *destination, uint64_t room, uint64_t now_ns)
 {

@@ -21,7 +21,11 @@ static const uint64_t PROXY_LAG_NS = 10000000000;
 static const uint64_t PROGRESS_NS = 5000000000, PROGRESS_BYTES = 256 * 1024;
 enum { EVENT_POSITION_AT = 8, SUBSCRIBED_INDEX_AT = 32 };
 
-/* Deliver a REPLY, ANSWER, REFUSED, SUBSCRIBED or EVENTS_LOST to the connection of its session. */
+/* Deliver a REPLY, ANSWER, REFUSED, SUBSCRIBED or EVENTS_LOST to the connection of its session. A *route* records which
+ * connection that is.
+ *
+ * SUBSCRIBED also starts its subscription, and makes that connection the receiver of the retained events that follow.
+ * If the subscriber has gone, those events still arrive, so their size is noted first, with no receiver. */
 static void route_answer(struct gateway *gateway, const uint8_t *slot)
 {
     uint16_t type = wire_type(slot);
@@ -43,17 +47,19 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
             &gateway->subscriptions, route->connection, slot + WIRE_SESSION_OFFSET, request);
         if (!subscription)
             return;
-        /* This bit marks a partial answer: the client will subscribe again after the last event that it now gets. */
-        if (wire_u16(slot + WIRE_TAG_AT) & 1)
+        /* After a partial answer, the client will subscribe again, from the last event that it now gets. */
+        int is_partial = wire_u16(slot + WIRE_TAG_AT) & 1;
+        if (is_partial)
             subscriptions_remove(&gateway->subscriptions, subscription);
         else
             subscriptions_start(&gateway->subscriptions, subscription);
         gateway->retained_number = route->connection;
         gateway->retained_generation = connection->generation;
-        /* Take the position from the answer, since this replica may have published no event since it started. */
+        /* Take the position from the answer, since this replica may have published no event since it started.
+         * The two maximums stand for all events of the log entry at that index. */
         uint64_t index = wire_u64(slot + SUBSCRIBED_INDEX_AT);
         gateway->progress = (struct event_position){index, UINT32_MAX, UINT32_MAX};
-        connection->progress = (struct event_position){0};
+        connection->progress = (struct event_position){0}; /* so that it gets the next PROGRESS */
     }
     connection->protocol->deliver(gateway, connection, slot);
     /* A reply to request 0 after a CLOSE ends the session. */
@@ -61,7 +67,8 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
         routes_unbind(&gateway->routes, route);
 }
 
-/* Pass on the leader's notice that a session's requests wait in its queue. */
+/* Pass on the leader's notice that a session's requests wait in its queue. While that queue advances, `queued_ns` keeps
+ * the connection from timing out for lack of an answer. */
 static void route_queued(struct gateway *gateway, const uint8_t *slot)
 {
     const struct route *route = routes_find(&gateway->routes, slot + WIRE_SESSION_OFFSET);
@@ -76,19 +83,21 @@ static void route_queued(struct gateway *gateway, const uint8_t *slot)
 }
 
 /* One event on its way to all matching subscriptions. */
-struct fan { struct gateway *gateway; const uint8_t *slot; };
+struct fan_out { struct gateway *gateway; const uint8_t *slot; };
 
-static void fan_to(void *context, uint32_t number)
+static void deliver_to_subscriber(void *context, uint32_t number)
 {
-    struct fan *fan = context;
-    struct connection *connection = &fan->gateway->connections[number];
-    if (connection->event_serial == fan->gateway->event_serial)
+    struct fan_out *fan_out = context;
+    struct connection *connection = &fan_out->gateway->connections[number];
+    if (connection->event_serial == fan_out->gateway->event_serial)
         return; /* it has this event already, by another subscription */
-    connection->event_serial = fan->gateway->event_serial;
-    fan->gateway->report.events_out++;
-    connection->protocol->deliver(fan->gateway, connection, fan->slot);
+    connection->event_serial = fan_out->gateway->event_serial;
+    fan_out->gateway->report.events_out++;
+    connection->protocol->deliver(fan_out->gateway, connection, fan_out->slot);
 }
 
+/* Deliver a retained event to its one receiver, or a new event to all its subscribers. `size` includes the padding.
+ * Returns -1 if the slot is malformed. */
 static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t size)
 {
     if (gateway->retained_bytes) {
@@ -102,14 +111,16 @@ static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t 
             connection->protocol->deliver(gateway, connection, slot);
         return 0;
     }
-    /* The key and the audience must fit. */
-    if (wire_length(slot) < WIRE_EVENT_BYTES ||
-        (uint32_t)wire_u16(slot + WIRE_EVENT_KEY_LENGTH_AT) + wire_u16(slot + WIRE_EVENT_AUDIENCE_LENGTH_AT) >
-            wire_length(slot) - WIRE_EVENT_BYTES)
+    if (wire_length(slot) < WIRE_EVENT_BYTES)
         return -1;
-    struct fan fan = {gateway, slot};
+    /* The actor's key and the audience (those who may see a private event) must fit into the slot. */
+    uint32_t key_bytes = wire_u16(slot + WIRE_EVENT_KEY_LENGTH_AT);
+    uint32_t audience_bytes = wire_u16(slot + WIRE_EVENT_AUDIENCE_LENGTH_AT);
+    if (key_bytes + audience_bytes > wire_length(slot) - WIRE_EVENT_BYTES)
+        return -1;
+    struct fan_out fan_out = {gateway, slot};
     gateway->event_serial++;
-    subscriptions_match(&gateway->subscriptions, slot, fan_to, &fan);
+    subscriptions_match(&gateway->subscriptions, slot, deliver_to_subscriber, &fan_out);
     memcpy(&gateway->progress, slot + EVENT_POSITION_AT, sizeof gateway->progress);
     gateway->progress_bytes += size;
     return 0;
@@ -126,10 +137,12 @@ void gateway_send_progress(struct gateway *gateway)
     memcpy(frame + WIRE_HEADER_BYTES, &gateway->progress, sizeof gateway->progress);
     for (uint32_t number = 0; number < gateway->used; number++) {
         struct connection *connection = &gateway->connections[number];
-        /* A subscription that waits for its answer is not sent the events that pass meanwhile. */
-        if (connection->state != CONNECTION_OPEN || !connection->reads_notices ||
-            memcmp(&connection->progress, &gateway->progress, sizeof gateway->progress) == 0 ||
-            !subscriptions_are_live(&gateway->subscriptions, number))
+        if (connection->state != CONNECTION_OPEN || !connection->reads_notices)
+            continue;
+        int knows_position = memcmp(&connection->progress, &gateway->progress, sizeof gateway->progress) == 0;
+        /* A subscription is *live* once SUBSCRIBED has arrived. Until then it gets no events, so its client must not be
+         * told that it has all of them. */
+        if (knows_position || !subscriptions_are_live(&gateway->subscriptions, number))
             continue;
         connection->progress = gateway->progress;
         connection_send(gateway, connection, frame, sizeof frame);
@@ -178,6 +191,7 @@ static void publish_roster(struct gateway *gateway, const uint8_t *slot)
     }
 }
 
+/* Send away the clients that look for the leader only when they connect, as those of Redis do. */
 static void dismiss_clients(struct gateway *gateway)
 {
     for (uint32_t number = 0; number < gateway->used; number++) {
@@ -193,7 +207,8 @@ static void note_leader(struct gateway *gateway, uint64_t leader)
 {
     if (!leader)
         return;
-    if (leader == wire_u64(gateway->limits.welcome + WELCOME_REPLICA_AT)) {
+    uint64_t own_id = wire_u64(gateway->limits.welcome + WELCOME_REPLICA_AT);
+    if (leader == own_id) {
         gateway->led_last = 1;
     } else if (gateway->led_last) {
         gateway->led_last = 0;

@@ -1,6 +1,11 @@
 /* event_loop: the gateway's main loop, which moves bytes between sockets and rings. event_loop.h
  * has the terms and the guarantees.
  *
+ * A *ring* is a queue in shared memory. `ingress` takes clients' requests, `egress` brings replies and events, `send`
+ * brings Raft's messages and refusals, and `receive` takes those of other replicas. A *link* is a connection to another
+ * replica, and its *forwarder* moves its messages in C. The *doorbell* lets other processes wake this one, once it is
+ * *armed*. To *spin* is to poll again instead of sleeping.
+ *
  * `turn` is one iteration. Its steps return *reasons*, the bits of `enum loop_reason`, and 0 if
  * they need nothing from Python. The loop runs until some step has a reason.
  *
@@ -23,8 +28,9 @@ static int may_accept(const struct gateway *gateway, const struct loop *loop)
 static int has_work(const struct gateway *gateway, const struct loop *loop)
 {
     const struct gateway_report *report = &gateway->report;
-    return report->dirty || may_accept(gateway, loop) ||
-           (loop->reading && (report->ready || report->sessions_to_close) && !loop->paused);
+    int has_input = report->ready || report->sessions_to_close;
+    int may_receive = loop->reading && !loop->paused;
+    return report->dirty || may_accept(gateway, loop) || (has_input && may_receive);
 }
 
 static int sleep_ms(const struct loop *loop)
@@ -48,7 +54,11 @@ static void note_busy(struct loop *loop, uint64_t bytes, int is_reply)
 static int should_spin(const struct loop *loop)
 {
     uint64_t idle_ns = loop->now_ns - loop->busy_ns;
-    return idle_ns < loop->spin_ns && (!idle_ns || loop->calls->yield_core(loop->doorbell));
+    if (idle_ns >= loop->spin_ns)
+        return 0;
+    if (idle_ns == 0)
+        return 1; /* The last turn had work. */
+    return loop->calls->yield_core(loop->doorbell) != 0;
 }
 
 /* Sleep if there is no work. Returns reasons, or a negative errno. */
@@ -130,6 +140,7 @@ static int64_t deliver_send(struct gateway *gateway, struct loop *loop)
     return at < bytes ? LOOP_SEND : 0;
 }
 
+/* Move the messages of the readable links into `receive`. Returns LOOP_LINK if a forwarder needs Python. */
 static int64_t receive_from_links(struct gateway *gateway, struct loop *loop)
 {
     int64_t reasons = 0;
@@ -150,14 +161,15 @@ static int64_t receive_from_links(struct gateway *gateway, struct loop *loop)
 }
 
 /* Read clients' requests straight into `ingress`, or pause reading if it has no room. */
-static int64_t receive(struct gateway *gateway, struct loop *loop)
+static int64_t receive_from_clients(struct gateway *gateway, struct loop *loop)
 {
     const struct shm_calls *calls = loop->calls;
     if (!loop->reading || (!gateway->report.ready && !gateway->report.sessions_to_close))
         return 0;
     uint64_t address = calls->claim_upto(loop->ingress, loop->frame_bytes, loop->claim_bytes_max);
     if (!address) {
-        loop->pauses += !loop->paused;
+        if (!loop->paused)
+            loop->pauses++;
         loop->paused = 1;
         return 0;
     }
@@ -166,7 +178,10 @@ static int64_t receive(struct gateway *gateway, struct loop *loop)
     loop->paused = 0;
     int64_t bytes = gateway_receive(gateway, (uint8_t *)address, calls->claimed(loop->ingress),
                                     loop->now_ns);
-    loop->futile_turns += gateway->report.blocked && !bytes;
+    /* The room always fits one frame, so a turn in which nothing fits is a bug. The supervisor's watchdog does not count
+     * such a turn as healthy. */
+    if (gateway->report.blocked && !bytes)
+        loop->futile_turns++;
     note_busy(loop, (uint64_t)bytes, 0);
     return calls->commit(loop->ingress, (uint64_t)bytes) < 0 ? LOOP_BROKEN : 0;
 }
@@ -196,7 +211,7 @@ static int64_t turn(struct gateway *gateway, struct loop *loop)
     if (loop->receive)
         reasons |= receive_from_links(gateway, loop);
     reasons |= deliver_egress(gateway, loop);
-    reasons |= receive(gateway, loop);
+    reasons |= receive_from_clients(gateway, loop);
     if (gateway->report.dirty)
         gateway_flush(gateway);
     if (gateway->report.measured)
@@ -211,7 +226,8 @@ static int64_t turn(struct gateway *gateway, struct loop *loop)
         reasons |= LOOP_DUE;
     if (gateway->report.challenged)
         reasons |= LOOP_CHALLENGE;
-    if (gateway->report.audited >= sizeof gateway->report.audit / sizeof *gateway->report.audit / 2)
+    uint64_t audit_capacity = sizeof gateway->report.audit / sizeof *gateway->report.audit;
+    if (gateway->report.audited >= audit_capacity / 2)
         reasons |= LOOP_AUDIT;
     if (gateway->report.drained)
         reasons |= LOOP_DRAINED;

@@ -2,7 +2,10 @@
  *
  * Each subscription is in three lists: a hash chain by its filter (actor type and key), for matching events; a hash
  * chain by its *name* (connection and request number), for answers and UNSUBSCRIBE; and the list of its connection, for
- * closing that connection. */
+ * closing that connection.
+ *
+ * A subscription is *live*, and gets events, once the replica has confirmed it. A private event has an *audience*: the
+ * names of the *callers* (end users) who may see it, with SEPARATOR around each name. */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE /* memmem */
 #endif
@@ -123,6 +126,7 @@ struct subscription *subscriptions_find(const struct subscriptions *set, uint32_
     return subscription;
 }
 
+/* Whether the connection has subscriptions, and all of them are live. */
 int subscriptions_are_live(const struct subscriptions *set, uint32_t connection)
 {
     const struct subscription *subscription = set->first[connection];
@@ -133,7 +137,8 @@ int subscriptions_are_live(const struct subscriptions *set, uint32_t connection)
 
 void subscriptions_start(struct subscriptions *set, struct subscription *subscription)
 {
-    set->live += !subscription->live;
+    if (!subscription->live)
+        set->live++;
     subscription->live = 1;
 }
 

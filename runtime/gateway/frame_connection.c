@@ -3,11 +3,16 @@
  *
  * A connection begins with the client's HELLO and the gateway's WELCOME. HELLO holds the client's
  * token. Or it holds a *challenge*, by which the client asks the replica to prove that it is a member
- * before it gets the token (runtime/protocol/member_proof.py). */
+ * before it gets the token (runtime/protocol/member_proof.py).
+ *
+ * After that, the gateway handles PING and UNSUBSCRIBE itself. Every other frame is copied as a *slot* (a padded frame)
+ * into the ring that leads to the replica's other processes. A *route* records which connection gets the answers of a
+ * client's session. A *wire_error* is WIRE_FINE (0), or the reason for which the connection is closed. */
 #include "frame_connection.h"
 #include "authorization.h"
 
-enum { CHALLENGE_MARK = 0xff };
+enum { CHALLENGE_MARK = 0xff }; /* the first byte of a challenge */
+enum { NO_ROOM = -1 };          /* in place of a wire_error: the ring cannot take the slot now */
 
 /* Handle a HELLO without a valid token. If it holds a challenge, leave that to Python. */
 static int take_challenge(struct gateway *gateway, struct connection *connection,
@@ -46,6 +51,7 @@ static int may_precede_welcome(const struct connection *connection, uint16_t typ
     return type == WIRE_HELLO || (type == WIRE_PING && connection->has_challenged);
 }
 
+/* Check a HELLO, and answer it with WELCOME. A cluster id of zeros accepts any cluster. Returns a wire_error. */
 static int greet(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     static const uint8_t zeros[16];
@@ -80,6 +86,7 @@ static void send_secret(struct gateway *gateway, struct connection *connection)
 static int pong(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     uint16_t tag = wire_u16(frame + WIRE_TAG_AT);
+    /* The *notices* are the roster (the members and the leader) and PROGRESS (how far the events have got). */
     uint16_t notices = tag & WIRE_READS_NOTICES;
     if (notices && notices != WIRE_READS_NOTICES)
         return WIRE_WRONG_VERSION;
@@ -139,7 +146,7 @@ static int forward(struct gateway *gateway, struct connection *connection, const
     return WIRE_FINE;
 }
 
-/* Forward a frame, if the role of the client's token permits it. Returns -1 if there is no room for
+/* Forward a frame, if the role of the client's token permits it. Returns NO_ROOM if there is none for
  * the slot that replaces a forbidden command. */
 static int forward_permitted(struct gateway *gateway, struct connection *connection,
                              const uint8_t *frame, struct destination *to)
@@ -149,11 +156,11 @@ static int forward_permitted(struct gateway *gateway, struct connection *connect
     if (verdict == VERDICT_ANSWERED)
         return WIRE_FINE;
     if (verdict == VERDICT_REPLACED && wire_padded(wire_length(denial)) > to->room - to->bytes)
-        return -1;
+        return NO_ROOM;
     return forward(gateway, connection, verdict == VERDICT_REPLACED ? denial : frame, to);
 }
 
-/* Process one complete, valid frame. Returns a wire_error, or -1 if there is no room for its
+/* Process one complete, valid frame. Returns a wire_error, or NO_ROOM if there is none for its
  * slot. */
 static int take_frame(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
                       struct destination *to)
@@ -168,7 +175,7 @@ static int take_frame(struct gateway *gateway, struct connection *connection, co
     if (type == WIRE_UNSUBSCRIBE)
         unsubscribe(gateway, (uint32_t)(connection - gateway->connections), frame);
     else if (wire_padded(wire_length(frame)) > to->room - to->bytes)
-        return -1;
+        return NO_ROOM;
     else if (connection->token)
         return forward_permitted(gateway, connection, frame, to);
     else
@@ -203,9 +210,10 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     }
     gateway->report.sessions = gateway->routes.count;
     gateway->report.subscriptions = gateway->subscriptions.count;
-    /* From here on, a negative `error` means that the ring had no room, and a positive one is a
-     * wire_error. */
+    /* From here on, a negative `error` is NO_ROOM, and a positive one is a wire_error. */
     connection->stalled = error < 0;
+    /* A large frame reserves memory while it arrives (large_frames.c). If any frame was taken, the old reservation has
+     * served. The first frame that is left may need a new one. */
     if (at)
         connection_end_reservation(gateway, connection);
     if (error <= 0 && bytes - at >= WIRE_HEADER_BYTES)
@@ -221,6 +229,7 @@ static void deliver(struct gateway *gateway, struct connection *connection, cons
 {
     uint32_t length = wire_length(slot);
     uint16_t tag = wire_u16(slot + WIRE_TAG_AT);
+    /* A refusal's tag has the reason in its lower byte, and the type of the request in its upper one. */
     if (wire_type(slot) != WIRE_REFUSED || (tag & 0xff) != REFUSED_DEPOSED) {
         connection->has_large_output |= length > SMALL_FRAME_BYTES_MAX;
         connection_send(gateway, connection, slot, length);

@@ -95,8 +95,11 @@ def _is_working(find_user: UserFinder) -> bool:
 def _user_by_tables(connection: socket.socket) -> int | None:
     """Look up the user of a connection in the kernel's socket tables. A socket of either family may
     be at the other end."""
-    client, own = _endpoint(*connection.getpeername()[:2]), _endpoint(*connection.getsockname()[:2])
-    client_port = f":{client[1]:04X}"
+    client = _endpoint(*connection.getpeername()[:2])
+    own = _endpoint(*connection.getsockname()[:2])
+    # The tables print ports in hexadecimal. Searching for this text saves parsing most lines.
+    _, port = client
+    client_port = f":{port:04X}"
     for table in SOCKET_TABLES:
         with suppress(FileNotFoundError), table.open() as lines:
             for line in lines:
@@ -111,6 +114,7 @@ def _user_by_tables(connection: socket.socket) -> int | None:
 
 
 def _endpoint(host: str | bytes, port: int) -> Endpoint:
+    """Return a comparable endpoint: an IPv4 address that is written as IPv6 becomes IPv4."""
     address = ip_address(host)
     mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
     return mapped or address, port

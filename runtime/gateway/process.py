@@ -67,6 +67,7 @@ DELIVER_BYTES_MAX = 1024 * 1024
 TICK_NS = SLEEP_MS * 1_000_000
 
 WELCOME = Struct("<IHH16sIIQ")
+"""The frame that accepts a client's HELLO. `_native_limits` fills in its fields."""
 DRAIN = Struct("<IHH").pack(8, lib.WIRE_DRAIN, 0)
 
 
@@ -110,6 +111,7 @@ class Gateway:
     counters: Counters | None = None
     limits: GatewayLimits = field(factory=GatewayLimits)
     spin_ns: int = 0
+    """How long the loop keeps polling after some work, before it sleeps."""
     spins_only_after_replies: bool = field(default=False, kw_only=True)
     clock: Callable[[], int] = Clock().monotonic_ns
     peers: Peers | None = None
@@ -139,8 +141,11 @@ class Gateway:
         init=False, factory=dict[int, ClientProtocol]
     )
     _native: CData = field(init=False, repr=False)
+    """The C `struct gateway`, which has the clients' connections (connections.h)."""
     _report: CData = field(init=False, repr=False)
+    """The counters and flags that C keeps up to date for Python."""
     _loop: CData = field(init=False, repr=False)
+    """The rings, the settings and the state of the C event loop."""
     _latencies: list[Histogram] = field(init=False, factory=list[Histogram])
     """The C loop writes to this histogram; the reference keeps it mapped."""
     _drain_requested: bool = field(init=False, default=False)
@@ -148,8 +153,9 @@ class Gateway:
     _tick_ns: int = field(init=False, default=0)
 
     def __attrs_post_init__(self) -> None:
-        slot = (self.limits.frame_bytes_max + 7) & ~7
-        assert slot <= self.ingress.slot_bytes_max, "ingress must take the largest frame"
+        # In a ring, a frame is padded to a multiple of 8 bytes.
+        slot_bytes_max = (self.limits.frame_bytes_max + 7) & ~7
+        assert slot_bytes_max <= self.ingress.slot_bytes_max, "ingress must take the largest frame"
         limits = _native_limits(self.limits, self.identity)
         write_tokens(limits, self.tokens.active, self.tokens.keys)
         native = lib.gateway_new(limits)
@@ -157,7 +163,7 @@ class Gateway:
             raise MemoryError("no memory for the gateway's tables")
         self._native = ffi.gc(native, lib.gateway_free)
         self._report = lib.gateway_report(self._native)
-        self._loop = self._new_loop(slot)
+        self._loop = self._new_loop(slot_bytes_max)
         ends: tuple[Consumer | Producer, ...] = (self.egress, self.send, self.ingress)
         if self.peers is not None:
             assert self.peers.descriptors is self.descriptors
@@ -177,6 +183,8 @@ class Gateway:
         self._watch(self.doorbell.fileno(), lib.WATCH_DOORBELL)
 
     def _register_peer(self, hello: Hello) -> None:
+        """Learn the keys and the addresses in the greeting of a newly linked replica. With the
+        keys, a replica proves to clients that it is a member (runtime/protocol/member_proof.py)."""
         self.tokens.add_keys(hello.keys)
         self._offer_keys()
         for number, protocol in self._protocols_by_number.items():
@@ -258,6 +266,12 @@ class Gateway:
         self._serve_python_sockets(loop.now_ns)
 
     def _handle_reasons(self, reasons: int, now_ns: int) -> None:
+        """Do what the C loop has returned for.
+
+        LOOP_LINK and LOOP_SEND: it has met input from another replica, or a slot on `send`, that it
+        does not handle. LOOP_CHALLENGE: clients ask this replica to prove that it is a member.
+        LOOP_AUDIT: the buffer for the audit log is half full. LOOP_ACCEPT: new clients wait.
+        """
         assert not reasons & lib.LOOP_MALFORMED, "logic wrote a slot that is not for the gateway"
         if reasons & lib.LOOP_BROKEN:
             self._raise_ring_error()

@@ -23,8 +23,8 @@ int connection_waits_for_reader(struct connection *connection)
     return !connection->writable && !connection_may_read(connection);
 }
 
-/* Leave `readable` set, so that sockets.c later takes the bytes kept here, and only then finds any error or end of the
- * stream. */
+/* Read once from the socket, and append the bytes to those kept. This never clears `readable`, so sockets.c comes back
+ * for the kept bytes, and only after them finds any error or end of the stream. */
 void connection_read_ahead(struct gateway *gateway, struct connection *connection)
 {
     if (gateway->limits.tokens_count && !connection->token)

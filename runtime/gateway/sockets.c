@@ -13,6 +13,11 @@
  * The gateway's loop uses three functions. `gateway_wait` notes epoll's events, `gateway_receive`
  * gives each ready connection one turn, and `gateway_flush` sends the output of the dirty ones, and
  * closes those that are done.
+ *
+ * A connection is GREETING until its client is identified, and then OPEN. It is CLOSING while its last output drains,
+ * DONE when only its socket remains to be closed, and then FREE. Its *number* is its index in the gateway's table, and
+ * its *generation* tells apart the connections that use one number in turn. Its *protocol* turns input into requests,
+ * and reads that input from `scratch`, a buffer that all connections share.
  */
 #define _GNU_SOURCE /* accept4 */
 #include "connections.h"
@@ -24,7 +29,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { EVENTS = 256, DISCARDS = 16 };
+enum { EVENTS_PER_WAIT = 256, DISCARDED_READS_MAX = 16 };
 
 /* A flag in epoll's data, which says that the descriptor is a watched_descriptor and not a client's
  * connection. */
@@ -40,6 +45,7 @@ static int epoll_of(struct gateway *gateway)
 int gateway_watch(struct gateway *gateway, int fd, int tag)
 {
     struct epoll_event event = {.events = EPOLLIN, .data.u64 = SPECIAL | (uint64_t)tag};
+    /* The listeners and the doorbell, by which the other processes wake this one, are edge-triggered. */
     if (tag < WATCH_LISTENER + PROTOCOLS_MAX || tag == WATCH_DOORBELL)
         event.events |= EPOLLET;
     if (epoll_of(gateway) < 0 || epoll_ctl(gateway->epoll, EPOLL_CTL_ADD, fd, &event) != 0)
@@ -95,20 +101,20 @@ void gateway_free(struct gateway *gateway)
     free(gateway);
 }
 
-/* Apply an epoll event to a connection. `name` has the connection's generation in its upper half, and
+/* Apply an epoll event to a connection. `data` has the connection's generation in its upper half, and
  * its number in the lower. */
-static void note_edges(struct gateway *gateway, uint64_t name, uint32_t edges)
+static void note_events(struct gateway *gateway, uint64_t data, uint32_t events)
 {
-    uint32_t number = (uint32_t)name;
+    uint32_t number = (uint32_t)data;
     struct connection *connection = &gateway->connections[number];
-    if (connection->generation != (uint32_t)(name >> 32) || connection->state == CONNECTION_FREE)
+    if (connection->generation != (uint32_t)(data >> 32) || connection->state == CONNECTION_FREE)
         return; /* closed after the kernel had queued this event */
-    if (edges & (EPOLLIN | EPOLLRDHUP | EPOLLHUP | EPOLLERR)) {
+    if (events & (EPOLLIN | EPOLLRDHUP | EPOLLHUP | EPOLLERR)) {
         connection->readable = 1;
-        connection->hangup |= (edges & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
+        connection->hangup |= (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
         connection_make_ready(gateway, connection);
     }
-    if (edges & EPOLLOUT) {
+    if (events & EPOLLOUT) {
         connection->writable = 1;
         if (connection->output_end != connection->output_start)
             connection_make_dirty(gateway, connection);
@@ -119,16 +125,16 @@ static void note_edges(struct gateway *gateway, uint64_t name, uint32_t edges)
 
 int gateway_wait(struct gateway *gateway, int timeout_ms)
 {
-    struct epoll_event events[EVENTS];
-    int count = epoll_wait(gateway->epoll, events, EVENTS, timeout_ms);
+    struct epoll_event events[EVENTS_PER_WAIT];
+    int count = epoll_wait(gateway->epoll, events, EVENTS_PER_WAIT, timeout_ms);
     gateway->report.python_sockets = gateway->report.links = 0;
     if (count < 0)
         return -errno;
     for (int i = 0; i < count; i++) {
-        uint64_t name = events[i].data.u64;
-        uint64_t watched = name & ~SPECIAL;
-        if (!(name & SPECIAL))
-            note_edges(gateway, name, events[i].events);
+        uint64_t data = events[i].data.u64;
+        uint64_t watched = data & ~SPECIAL;
+        if (!(data & SPECIAL))
+            note_events(gateway, data, events[i].events);
         else if (watched < WATCH_LISTENER + PROTOCOLS_MAX)
             gateway->report.listening |= UINT64_C(1) << (watched - WATCH_LISTENER);
         else if (watched == WATCH_PYTHON_SOCKETS)
@@ -152,7 +158,7 @@ static int prepare_socket(int fd)
 
 /* Register a newly opened connection with epoll. A negative `number` means that there was no room for
  * it. */
-static int64_t adopt(struct gateway *gateway, int fd, int64_t number)
+static int64_t register_connection(struct gateway *gateway, int fd, int64_t number)
 {
     if (number < 0) {
         gateway->report.turned_away++;
@@ -170,7 +176,7 @@ static int64_t adopt(struct gateway *gateway, int fd, int64_t number)
 
 int64_t gateway_adopt(struct gateway *gateway, int fd, uint64_t now_ns)
 {
-    return adopt(gateway, fd, gateway_open(gateway, fd, FRAME_PROTOCOL, now_ns));
+    return register_connection(gateway, fd, gateway_open(gateway, fd, FRAME_PROTOCOL, now_ns));
 }
 
 int gateway_accept(struct gateway *gateway, int listener, int protocol, uint64_t now_ns)
@@ -191,7 +197,7 @@ int gateway_accept(struct gateway *gateway, int listener, int protocol, uint64_t
         }
         int64_t number = -1;
         if (prepare_socket(fd) == 0)
-            number = adopt(gateway, fd, gateway_open(gateway, fd, protocol, now_ns));
+            number = register_connection(gateway, fd, gateway_open(gateway, fd, protocol, now_ns));
         if (number < 0)
             close(fd);
         else
@@ -208,9 +214,9 @@ void gateway_secure(struct gateway *gateway, uint32_t number, struct tls *tls)
         connection_done(gateway, connection);
 }
 
-void gateway_distrust(struct gateway *gateway, uint32_t connection)
+void gateway_distrust(struct gateway *gateway, uint32_t number)
 {
-    gateway->connections[connection].is_distrusted = 1;
+    gateway->connections[number].is_distrusted = 1;
 }
 
 /* Read once into scratch, after the room for the leftover. Returns the bytes read. */
@@ -227,6 +233,7 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
         room = missing < room ? missing : room;
     }
     uint8_t *to = gateway->scratch + connection->leftover_bytes;
+    /* Bytes that read_ahead.c has already taken from the socket come first. */
     if (connection->first_input)
         return connection_take_ahead(gateway, connection, to, room);
     /* A closing connection's input is only discarded, so it need not be decrypted. */
@@ -242,17 +249,19 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     }
     if (got < 0 && errno == EINTR)
         return 0;
+    /* The end of the stream may mean that the client has only shut its sending side, and still reads. That is honored
+     * for a protocol with `may_read`, which holds back further input while requests are unanswered. */
+    int may_be_half_closed = got == 0 && connection->protocol->may_read;
     if (got < 0 && errno == EAGAIN) {
         connection->readable = 0;
     } else if (got < 0 && errno == EPROTO) {
         connection_fail_tls(gateway, connection);
-    } else if (got == 0 && connection->protocol->may_read && connection->state == CONNECTION_OPEN) {
-        /* The client has half-closed, and may still read. All its requests have been answered,
-         * since it is not read until they are, so send what is queued. */
+    } else if (may_be_half_closed && connection->state == CONNECTION_OPEN) {
+        /* All the client's requests have been answered, since it is not read until they are. So send what is queued,
+         * and then close. */
         connection->readable = 0;
         connection_hang_up(gateway, connection);
-    } else if (got == 0 && connection->protocol->may_read &&
-               connection->output_start != connection->output_end) {
+    } else if (may_be_half_closed && connection->output_start != connection->output_end) {
         /* Each event repeats the half-close; keep the connection while replies remain. */
         connection->readable = 0;
     } else {
@@ -261,9 +270,11 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     return 0;
 }
 
+/* Read and drop the input of a closing connection. Closing a socket with unread input would reset the connection, and
+ * the client could lose its last output. */
 static void discard_input(struct gateway *gateway, struct connection *connection)
 {
-    for (int i = 0; i < DISCARDS && connection->readable; i++) {
+    for (int i = 0; i < DISCARDED_READS_MAX && connection->readable; i++) {
         connection->leftover_bytes = 0;
         if (receive_some(gateway, connection) == 0)
             break;
@@ -290,6 +301,7 @@ static void receive_one(struct gateway *gateway, struct connection *connection,
         if (connection->state == CONNECTION_DONE || connection->state == CONNECTION_CLOSING)
             return;
     }
+    /* A replica without tokens serves no other local user. It says so once the client has sent something. */
     if (connection->is_distrusted) {
         if (bytes)
             connection_fail(gateway, connection, WIRE_OTHER_USER);
@@ -372,6 +384,7 @@ void connection_flush(struct gateway *gateway, struct connection *connection)
  * its sending side once all output has left. */
 static void flush_one(struct gateway *gateway, struct connection *connection)
 {
+    /* The connection has begun to close since the last flush, so remove its sessions and subscriptions. */
     if (connection->forget) {
         uint32_t number = (uint32_t)(connection - gateway->connections);
         if (connection->protocol->closed)

@@ -8,6 +8,9 @@
  *
  * Memory is bounded: about one chunk waits to be decrypted, and one to be sent.
  *
+ * A stream is TLS_NEW, TLS_SHAKING during the handshake, TLS_OPEN, and TLS_OVER after a failure or its end. A *record*
+ * is the unit that TLS encrypts, and an *alert* is the record that tells the other side why the connection ends.
+ *
  * cffi has released the GIL, so each function of `struct tls` takes it.
  *
  * Results follow recv and send: a count, or -1 with errno. EPROTO means that TLS has failed, and
@@ -106,7 +109,7 @@ static void send_alert(struct tls_stream *stream)
 }
 
 /* The engine has raised an exception: keep that as the reason, and tell the other side. */
-static int fail(struct tls_stream *stream)
+static int fail_with_exception(struct tls_stream *stream)
 {
     PyObject *failure = PyErr_GetRaisedException();
     if (PyObject_SetAttrString(stream->engine, "failure", failure) < 0)
@@ -120,7 +123,7 @@ static int encrypt_chunk(struct tls_stream *stream, const uint8_t *from, uint64_
 {
     int64_t taken = count_of(call_with_bytes(stream->encrypt, from, Py_MIN(bytes, CHUNK_BYTES)));
     if (taken < 0 || collect_output(stream) < 0)
-        return fail(stream);
+        return fail_with_exception(stream);
     stream->encrypted_bytes = (uint64_t)taken;
     return 0;
 }
@@ -158,7 +161,7 @@ static int64_t feed(struct tls_stream *stream, uint64_t limit)
     }
     stream->has_received = 1;
     if (count_of(call_with_bytes(stream->put_incoming, bytes, (uint64_t)got)) < 0)
-        return fail(stream);
+        return fail_with_exception(stream);
     return got;
 }
 
@@ -171,12 +174,13 @@ static int64_t step_handshake(struct tls_stream *stream)
     int64_t got = feed(stream, TLS_RECORD_BYTES);
     int is_waiting = got < 0 && errno == EAGAIN;
     /* The side that has dialed begins without any input. */
-    if (got <= 0 && !(is_waiting && stream->tls.state == TLS_NEW))
+    int may_begin = is_waiting && stream->tls.state == TLS_NEW;
+    if (got <= 0 && !may_begin)
         return got;
     PyObject *result = PyObject_CallMethod(stream->engine, "shake_hands", NULL);
     int64_t is_complete = count_of(result);
     if (is_complete < 0 || collect_output(stream) < 0)
-        return fail(stream);
+        return fail_with_exception(stream);
     stream->tls.state = is_complete ? TLS_OPEN : TLS_SHAKING;
     stream->has_buffered = (int)is_complete;
     send_unsent(stream); /* If it fails, so does the next call. */
@@ -189,8 +193,8 @@ static int64_t decrypt_record(struct tls_stream *stream, uint8_t *to, uint64_t r
     PyObject *view = PyMemoryView_FromMemory((char *)to, (Py_ssize_t)room, PyBUF_WRITE);
     if (!view)
         return -1;
-    PyObject *fill_the_view = Py_GetConstantBorrowed(Py_CONSTANT_ZERO);
-    PyObject *arguments[] = {fill_the_view, view};
+    /* This is `SSLObject.read(0, view)`. With a buffer, the length 0 means as much as the buffer holds. */
+    PyObject *arguments[] = {Py_GetConstantBorrowed(Py_CONSTANT_ZERO), view};
     int64_t got = count_of(PyObject_Vectorcall(stream->decrypt, arguments, 2, NULL));
     Py_DECREF(view);
     return got;
@@ -217,7 +221,7 @@ static uint64_t decrypt_buffered(struct tls_stream *stream, uint8_t *to, uint64_
     if (PyErr_ExceptionMatches(want_read_error))
         PyErr_Clear();
     else if (PyErr_Occurred())
-        fail(stream);
+        fail_with_exception(stream);
     return total;
 }
 

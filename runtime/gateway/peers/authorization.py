@@ -35,6 +35,7 @@ class Authorization:
     """Remembers the instances of each replica."""
 
     _instances: dict[int, int] = field(factory=dict[int, int], init=False)
+    """The current instance of each replica id."""
     _displaced: dict[int, dict[int, int]] = field(factory=dict[int, dict[int, int]], init=False)
     """For each replica id, the instances that were displaced, and how many HELLOs each has sent
     since."""
@@ -61,8 +62,9 @@ class Authorization:
         if objection is not None:
             return objection
         if linked is not None and linked.hello is not None and linked.state is State.OPEN:
-            other, alive = linked.hello.address, linked.last_received_ns >= alive_since_ns
-            if alive and other != hello.address:
+            other = linked.hello.address
+            is_alive = linked.last_received_ns >= alive_since_ns
+            if is_alive and other != hello.address:
                 return (
                     f"Two replicas have the id {hello.source}: one at {other} and one at "
                     f"{hello.address}. Stop one of them, and let it join under a new id with an "
@@ -113,8 +115,9 @@ def has_right_of_way(dialled: Link, own: Hello, caller: Hello) -> bool:
     """
     if not dialled.dialled or caller.source > own.source:
         return False
-    same = dialled.hello is not None and dialled.hello.instance == caller.instance
-    return dialled.state is State.GREETING or (dialled.state is State.OPEN and same)
+    # An open link to an earlier instance is dead, since the caller has restarted.
+    is_same_instance = dialled.hello is not None and dialled.hello.instance == caller.instance
+    return dialled.state is State.GREETING or (dialled.state is State.OPEN and is_same_instance)
 
 
 def is_named(host: str, names: Collection[str]) -> bool:

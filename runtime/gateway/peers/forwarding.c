@@ -52,16 +52,17 @@ uint64_t forwarder_receive(struct forwarder *forwarder, const struct message_lay
     }
     forwarder->received_ns = now_ns;
     forwarder->input_bytes += (uint64_t)got;
-    uint64_t at = 0, left;
+    /* Find the complete, valid messages at the start of the input, and write them to the ring together. */
+    uint64_t at = 0;
     uint32_t messages = 0;
-    while ((left = forwarder->input_bytes - at) >= WIRE_HEADER_BYTES) {
+    while (forwarder->input_bytes - at >= WIRE_HEADER_BYTES) {
         const uint8_t *slot = forwarder->input + at;
         uint32_t length = wire_length(slot);
         if (length < WIRE_HEADER_BYTES || length > forwarder->frame_bytes_max) {
             forwarder->needs_python = 1;
             break;
         }
-        if (wire_padded(length) > left)
+        if (wire_padded(length) > forwarder->input_bytes - at)
             break;
         if (!raft_message_is_valid(layouts, slot, length, forwarder->peer, forwarder->own)) {
             forwarder->needs_python = 1;
@@ -81,6 +82,8 @@ uint64_t forwarder_receive(struct forwarder *forwarder, const struct message_lay
     return at;
 }
 
+/* Send this peer's messages from the start of `run`, and return how many bytes of `run` that has used. `python_sends`
+ * means that Python still has output for this socket, which these messages must not overtake. */
 uint64_t forwarder_send(struct forwarder *forwarder, const uint8_t *run, uint64_t bytes,
                         uint64_t now_ns)
 {
@@ -92,13 +95,13 @@ uint64_t forwarder_send(struct forwarder *forwarder, const uint8_t *run, uint64_
      * header. */
     while (bytes - size >= WIRE_HEADER_BYTES + 8 && size < forwarder->read_bytes_max) {
         const uint8_t *slot = run + size;
-        uint64_t following = size + wire_padded(wire_length(slot));
+        uint64_t size_with_slot = size + wire_padded(wire_length(slot));
         if (wire_type(slot) != WIRE_RAFT_MESSAGE ||
             wire_u64(slot + WIRE_HEADER_BYTES) != forwarder->peer)
             break;
-        if (following > forwarder->frame_bytes_max)
+        if (size_with_slot > forwarder->frame_bytes_max)
             break; /* `unsent` has room for no more */
-        size = following;
+        size = size_with_slot;
         messages++;
     }
     if (!size)

@@ -95,8 +95,9 @@ class Forwarding:
         lost."""
         forwarder = link.forwarder
         assert forwarder is not None
-        # Remember whether C has lost the connection, and clear both of C's flags.
-        lost, forwarder.lost, forwarder.needs_python = forwarder.lost, 0, 0
+        lost = forwarder.lost
+        forwarder.lost = 0
+        forwarder.needs_python = 0
         link.input += ffi.buffer(forwarder.input, forwarder.input_bytes)
         forwarder.input_bytes = 0
         if forwarder.unsent_bytes:

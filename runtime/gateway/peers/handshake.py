@@ -149,7 +149,7 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
 
     Returns it and its length in bytes, or None if it is not complete yet. Raises NotAPeer.
     """
-    # These two bytes begin a TLS handshake.
+    # The bytes 0x16 and 0x03 begin a TLS handshake. With only the first, wait for the second.
     if data[:1] == b"\x16" and data[1:2] in (b"", b"\x03"):
         if len(data) > 1:
             raise NotAPeer("it speaks TLS, and this replica was started without certificates")
@@ -194,6 +194,7 @@ def _read_announced(hello: Hello, data: bytes | bytearray, end: int) -> tuple[He
     resp = _pop_line(lines, RESP_LINE)
     offer = BuildOffer.read("\n".join(lines))
     if offer.rules < OLDEST_LIVE:
+        # This is enough for `object_to` to refuse the replica, which may send no further frames.
         return evolve(hello, rules=offer.rules), end
     if (frame := _read_frame(data, end)) is None:
         return None
@@ -235,17 +236,16 @@ def _read_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
 
 def _read(frame: bytes) -> tuple[Hello, bool]:
     """Return what HELLO itself says, and whether NAMES follows it."""
-    fields = _HELLO.unpack_from(frame)
     # The fields are the three of the slot's header, and then those in the table at the top of this
-    # file.
-    link = fields[5]
-    cluster_id, source, target, instance, mark = fields[8:13]
+    # file. `read_hello` has checked the first five.
+    fields = _HELLO.unpack_from(frame)
+    link, _major, _minor, cluster_id, source, target, instance, mark, *sizes, zero = fields[5:]
     strings: list[str] = []
     at = _HELLO.size
-    for size in fields[13:16]:
+    for size in sizes:
         strings.append(read_text(frame[at : at + size]))
         at += size
-    if at != len(frame) or link not in LINKS or not source or fields[16]:
+    if at != len(frame) or link not in LINKS or not source or zero != 0:
         raise NotAPeer("it sent a malformed handshake")
     address, serves, build = strings
     try:
@@ -313,7 +313,8 @@ def object_to(
 
     `expected` is the id of the replica that was dialed, or None if the other side dialed.
     `members` maps the members known to this replica to their addresses. An id up to `last_id` that
-    is not among them has been removed.
+    is not among them has been removed. `own` is this replica's greeting. `any_build` allows the two
+    replicas to run different builds.
     """
     members = members or {}
     subject = f"Replica {hello.source} at {hello.address}"
@@ -339,8 +340,9 @@ def object_to(
             f"{REMOVED.format(hello.source)}: remove its directory, or let it join again under a new id with an empty "
             "one."
         )
-    # A greeting for another id is harmless if members have moved, or if this replica has taken over
-    # an older member's address: the caller's list is only out of date.
+    # A greeting for another id is harmless if the caller's list is only out of date. That is likely
+    # if either side is listed here under another address than it has now, or if this replica has
+    # taken over the address of the older member that the greeting is for.
     moved = any(members.get(side.source, side.address) != side.address for side in (own, hello))
     replaced = hello.target < own.source and members.get(hello.target, own.address) == own.address
     if hello.target != own.source and (moved or replaced):

@@ -50,16 +50,17 @@ The contract with consensus, on the other side of the rings:
  * On an open message link, C forwards the common case (forwarding.py). This file
    gets only the rest, and treats it as if it had read it from the socket itself.
 
-The caller passes the time and the random generator. Nothing here blocks: names are looked up by
+The gateway passes in the time and the random generator. Nothing here blocks: names are looked up by
 name_lookup.py.
 
 A link that this replica dials is DIALING, then GREETING until the other side's HELLO has arrived,
 and then OPEN. An accepted link begins as GREETING, and its `peer` and `kind` are 0 until that
 HELLO. A link ends in one of three ways:
 
-- `_refuse` and `_end` send the other side a reason. The link is then CLOSING, so that the reason
-  can be read.
-- `_lose` and `_close` close it at once, and schedule a redial.
+- `_refuse` (for an unacceptable HELLO) and `_end_for_violation` (for any other broken rule) send
+  the other side a reason. The link is then CLOSING, so that the reason can be read.
+- `_lose` (if the connection has failed) and `_close` (if this replica gives it up) close it at
+  once, and schedule a redial.
 - `_forget` only releases it, and is the last step of the other two ways.
 
 A `clause` is a reason that is worded about the other side, such as "it does not answer".
@@ -120,6 +121,7 @@ OTHER_USER = (
 )
 ACCEPTS_PER_POLL = 16
 UNGREETED_MAX = 32
+"""The most accepted connections that may wait for their HELLO. Beyond it, the oldest is ended."""
 
 
 @define(eq=False)
@@ -143,8 +145,11 @@ class Peers:
     report: Callable[[str], None]
     rng: random.Random
     addresses: dict[int, str] = field(factory=dict[int, str])
+    """The address of each replica to link with, by id."""
     contexts: PeerContexts | None = None
+    """The TLS contexts for dialing and accepting; None: links have no TLS."""
     any_build: bool = False
+    """Whether to link with a replica whose build differs, even if the log cannot hold both."""
     limits: PeerLimits = field(factory=PeerLimits)
     hints: dict[int, str] = field(factory=dict[int, str])
     """Where the operator expects members (address_book.py)."""
@@ -190,7 +195,7 @@ class Peers:
         self.book = AddressBook(self.own.source, self.own.address, self.hints)
         self._link_status = LinkStatus(self.receive)
         self._receiver = PeerReceiver(self.own.source, self.receive, self.bulk_receive)
-        self._replace(self.addresses)
+        self._replace_members(self.addresses)
 
     # What the gateway calls
 
@@ -205,7 +210,7 @@ class Peers:
             founders=peers.founders,
         )
         self.last_id = peers.last_id
-        self._replace(peers.addresses)
+        self._replace_members(peers.addresses)
         # A replica may have linked again before its removal was committed. Close that link. The
         # replica is told of its removal when it next connects.
         for link in [*self._links]:
@@ -226,7 +231,7 @@ class Peers:
         if self._paused:
             for link in [*self._paused]:
                 if self._receiver.has_room(link):
-                    moved += self._take(link)
+                    moved += self._take_input(link)
         if self._link_status.due:
             self._link_status.send(self._by_peer)
         if now_ns >= self._wake_ns:
@@ -250,8 +255,9 @@ class Peers:
                 continue  # Handling another link has closed this one.
             self._dirty.add(link)
             if self.forwarding.take(link):
-                self._take(link)
+                self._take_input(link)
             else:
+                # C has lost the connection. Reading again gives the reason, and closes the link.
                 self._read(link)
 
     def stop_forwarding(self) -> None:
@@ -321,7 +327,7 @@ class Peers:
 
     # The replicas to link with
 
-    def _replace(self, addresses: Mapping[int, str]) -> None:
+    def _replace_members(self, addresses: Mapping[int, str]) -> None:
         """Adopt a new list of members, and close the links that no longer lead to one."""
         self.book.replace(addresses)
         wanted = self.book.others
@@ -330,18 +336,23 @@ class Peers:
                 self._close(link, None)
         self.addresses = wanted
         self._reconnects.dial(wanted)
+        # The replicas with higher ids should dial this one, and are reported if they do not.
         callers = [replica for replica in wanted if replica > self.own.source]
         self._missing_since_ns = {
             replica: self._missing_since_ns.get(replica, 0) for replica in callers
         }
         self._wake_ns = 0
+        # A HELLO names the build, so callers are accepted only once that is known.
         if self.own.build and not self._listening:
             self._listening = True
             self.descriptors.watch(self.listener.fileno(), IN, self._accept)
 
     def _leads_to(self, link: Link, address: str | None) -> bool:
-        """Return whether the link leads to this address, which is so if the peer was known by that
-        address before, or has reported it."""
+        """Return whether the link can stay, now that its replica is listed at `address`.
+
+        It can if the address has not changed, or if the replica itself gave that address in its
+        HELLO. `address` is None for a replica that is no longer listed.
+        """
         reported = link.hello is not None and link.hello.address == address
         return address is not None and (reported or address == self.addresses[link.peer])
 
@@ -387,12 +398,14 @@ class Peers:
             return
         if link.forwarder is not None:
             link.forwarder.python_sends = not flushed
-        # A closing link that has sent everything shuts its write side. If that fails, the link is
-        # gone, and there is nothing to watch.
-        if not (flushed and link.state is State.CLOSING) or self._shut(link):
-            self._watch(link, flushed=flushed)
+        # A closing link that has sent everything shuts its write side.
+        if flushed and link.state is State.CLOSING:
+            is_kept = self._shut_write_side(link)
+            if not is_kept:
+                return
+        self._update_events(link, flushed=flushed)
 
-    def _watch(self, link: Link, *, flushed: bool) -> None:
+    def _update_events(self, link: Link, *, flushed: bool) -> None:
         events = link.wanted_events(flushed=flushed)
         if events != link.events:
             link.events = events
@@ -402,7 +415,7 @@ class Peers:
 
     def _on_events(self, link: Link, events: int) -> None:
         if link.state is State.DIALING:
-            self._connected(link)
+            self._on_connected(link)
             return
         if events & OUT:
             self._dirty.add(link)
@@ -423,15 +436,17 @@ class Peers:
             return
         except StreamBroken as broken:
             self._dirty.add(link)
-            self._end(link, str(broken))
+            self._end_for_violation(link, str(broken))
             return
-        if received and link.state is not State.CLOSING:
-            link.received_ns = self._now_ns
-        if (received or link.forwarder is not None) and link.state is not State.CLOSING:
-            self._take(link)
+        if link.state is not State.CLOSING:
+            if received:
+                link.received_ns = self._now_ns
+            # A forwarder may have handed over input above, even if this read has brought none.
+            if received or link.forwarder is not None:
+                self._take_input(link)
         self._dirty.add(link)
 
-    def _take(self, link: Link) -> int:
+    def _take_input(self, link: Link) -> int:
         """Process the complete frames of `link.input`, and return their bytes.
 
         An incomplete frame, or one that its ring has no room for, stays in `link.input`.
@@ -442,11 +457,15 @@ class Peers:
                 self._greet(link)
             if link.state is State.OPEN:
                 self._receiver.take(link, self._now_ns)
-                (self._paused.add if link.paused else self._paused.discard)(link)
+                if link.paused:
+                    self._paused.add(link)
+                else:
+                    self._paused.discard(link)
                 self._dirty.add(link)
         except (NotAPeer, raft_messages.Malformed) as error:
-            self._end(link, str(error))
+            self._end_for_violation(link, str(error))
         taken = before - len(link.input)
+        # From here on, C reads an open message link. It gets any incomplete frame that is left.
         if self.forwarding is not None and link.state is State.OPEN and link.kind == RAFT_LINK:
             if link.forwarder is None:
                 self.forwarding.attach(link)
@@ -469,6 +488,7 @@ class Peers:
     def _dial(self, replica: int, kind: int) -> None:
         """Dial a replica at one of its addresses; each attempt tries the next one."""
         attempts = self._reconnects.begin((replica, kind))
+        # `tried` counts the attempts at this address. It rotates through the IPs of a host name.
         address, tried = self.book.choose(replica, attempts)
         host, port = host_and_port(address)
         if is_numeric(host):
@@ -476,6 +496,7 @@ class Peers:
             return
 
         def answer(addresses: Addresses, reason: str) -> None:
+            # During the lookup, the replica may have called, or have left the list of members.
             if (replica, kind) in self._by_peer or replica not in self.addresses:
                 self._reconnects.reschedule((replica, kind), self._now_ns)
             elif addresses:
@@ -492,6 +513,7 @@ class Peers:
         sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         link = Link(sock, State.DIALING, kind, replica, address, self._now_ns, dialled=True)
         try:
+            # If this replica listens on one address, its calls come from that address too.
             host = str(self.listener.getsockname()[0])
             if family == self.listener.family and not is_unspecified(host):
                 sock.bind((host, 0))
@@ -501,7 +523,7 @@ class Peers:
             failed = error.errno or errno.EIO
         if failed not in (0, errno.EINPROGRESS):
             sock.close()
-            self._schedule(link)
+            self._schedule_redial(link)
             self._report_loss(link, f"it cannot be reached ({os.strerror(failed)})")
             return
         self._by_peer[replica, kind] = link
@@ -515,7 +537,7 @@ class Peers:
         )
         self._wake_ns = 0
 
-    def _connected(self, link: Link) -> None:
+    def _on_connected(self, link: Link) -> None:
         failed = link.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if failed:
             self._lose(link, f"it cannot be reached ({os.strerror(failed)})")
@@ -559,7 +581,9 @@ class Peers:
             self._add(link)
             ungreeted = [link for link in self._links if not link.dialled and not link.peer]
             if len(ungreeted) > UNGREETED_MAX:
-                self._end(ungreeted[0], "too many connections were waiting for a handshake")
+                self._end_for_violation(
+                    ungreeted[0], "too many connections were waiting for a handshake"
+                )
 
     def _send_hello(self, link: Link) -> None:
         hello = evolve(self.own, target=link.peer, link=link.kind)
@@ -596,8 +620,8 @@ class Peers:
             return
         # There may already be a link of this kind to the caller, as when both sides have dialed.
         # Only one of the two stays.
-        older = None if link.dialled else self._by_peer.get((hello.source, hello.link))
-        if older is not None and has_right_of_way(older, self.own, hello):
+        existing = None if link.dialled else self._by_peer.get((hello.source, hello.link))
+        if existing is not None and has_right_of_way(existing, self.own, hello):
             self._begin_closing(link, refused=False)
             return
         del link.input[:length]
@@ -605,8 +629,8 @@ class Peers:
         self.book.note(hello)
         if not link.dialled:
             link.peer, link.kind = hello.source, hello.link
-            if older is not None:
-                self._close(older, None)
+            if existing is not None:
+                self._close(existing, None)
             self._by_peer[link.peer, link.kind] = link
             self._send_hello(link)
         link.state = State.OPEN
@@ -631,9 +655,11 @@ class Peers:
 
     def _refuse(self, link: Link, hello: Hello, reason: str) -> None:
         self.refused += 1
+        # The operator need not hear of a probe (origin.py), of a caller whose list of members is
+        # out of date, or of a HELLO that an exited gateway has left in a socket (`is_quiet`).
         is_harmless = reason == ONLY_A_PROBE or OLD_LIST in reason
         if not is_harmless and not self._authorization.is_quiet(hello):
-            self._reports.report_problem(self._key(link, hello), reason, self._now_ns)
+            self._reports.report_problem(self._report_subject(link, hello), reason, self._now_ns)
         self._send_frame(link, refusal(reason))
         key = hello.source, hello.link
         # If the caller has moved, dial it at its new address at once.
@@ -645,26 +671,28 @@ class Peers:
 
     # Closing
 
-    def _end(self, link: Link, clause: str) -> None:
+    def _end_for_violation(self, link: Link, clause: str) -> None:
         """Close a link whose other side broke a rule, and send it the reason if possible."""
         if link.state is State.CLOSING:
             return
         # `read_hello` words a REFUSED frame from the other side like this. If it says that this
         # replica was removed, the replica stops.
-        refused = clause.startswith("it refuses")
+        they_refused = clause.startswith("it refuses")
         self.refused += 1
-        if refused and REMOVED.format(self.own.source) in clause:
+        if they_refused and REMOVED.format(self.own.source) in clause:
             raise OperatorError(clause.partition(": ")[2])
-        if not (refused and OLD_LIST in clause):
+        is_own_list_old = they_refused and OLD_LIST in clause
+        if not is_own_list_old:
             self._report_problem(link, clause)
-        if not refused and link.can_send:
+        if not they_refused and link.can_send:
             self._send_frame(link, refusal(f"Disconnected: {clause}."))
         self._begin_closing(link, refused=True)
 
     def _begin_closing(self, link: Link, *, refused: bool) -> None:
+        """Take a link out of use, but let it send its queue. `refused` delays the redial."""
         if self._by_peer.get((link.peer, link.kind)) is link:
             del self._by_peer[link.peer, link.kind]
-        self._schedule(link, refused=refused)
+        self._schedule_redial(link, refused=refused)
         self._stop_forwarding(link)
         link.state = State.CLOSING
         link.paused = False
@@ -675,7 +703,7 @@ class Peers:
         self._dirty.add(link)
         self._wake_ns = 0
 
-    def _shut(self, link: Link) -> bool:
+    def _shut_write_side(self, link: Link) -> bool:
         """Shut the socket's write side. If that fails, forget the link and return False."""
         try:
             link.sock.shutdown(socket.SHUT_WR)
@@ -697,9 +725,9 @@ class Peers:
         closing = link.state is State.CLOSING
         self._forget(link)
         if not closing:
-            self._schedule(link)
+            self._schedule_redial(link)
 
-    def _schedule(self, link: Link, *, refused: bool = False) -> None:
+    def _schedule_redial(self, link: Link, *, refused: bool = False) -> None:
         """Schedule a redial of the link's replica, in case it does not dial first."""
         now_ns = self._now_ns
         open_ns = now_ns - link.since_ns if link.state is State.OPEN else 0
@@ -727,6 +755,8 @@ class Peers:
     # Housekeeping
 
     def _do_housekeeping(self) -> None:
+        """Enforce the links' timeouts, send ALIVE on quiet links, dial the missing links that are
+        due, and set the time of the next run."""
         now_ns, limits = self._now_ns, self.limits
         for link in [*self._links]:
             age_ns = now_ns - link.since_ns
@@ -754,6 +784,7 @@ class Peers:
         self._wake_ns = min([now_ns + limits.alive_ns // 2, *(at_ns for _, at_ns in dialling)])
 
     def _report_absent_callers(self) -> None:
+        """Report each replica that should dial this one, and has had no link for `absent_ns`."""
         for replica, missed_ns in self._missing_since_ns.items():
             if not missed_ns or self.is_linked(replica):
                 self._missing_since_ns[replica] = self._now_ns
@@ -766,7 +797,7 @@ class Peers:
 
     # Reports to the operator
 
-    def _key(self, link: Link, hello: Hello | None = None) -> str:
+    def _report_subject(self, link: Link, hello: Hello | None = None) -> str:
         """Return the subject under which reports about this link are rate-limited."""
         if link.peer:
             return f"replica {link.peer}"
@@ -793,5 +824,5 @@ class Peers:
             else f"A connection from {link.where}"
         )
         self._reports.report_problem(
-            self._key(link), f"{subject}: {clause.removesuffix('.')}.", self._now_ns
+            self._report_subject(link), f"{subject}: {clause.removesuffix('.')}.", self._now_ns
         )

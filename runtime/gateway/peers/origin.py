@@ -28,6 +28,8 @@ def require_origin_ended(
     cluster. That is so if it has the address of a member that is missing, while the original
     cluster still runs."""
     hosts = {host_of(config.peer_address), config.host}
+    # The original members for which this replica could be taken: those with its address, or on its
+    # host. A loopback host does not count, since unrelated clusters often share it.
     replaced = [
         id
         for id, address in identity.origin_members.items()

@@ -82,14 +82,14 @@ class PeerReceiver:
             else:
                 raise NotAPeer(f"it sent a slot of type {kind}")
             at = end
-        left = self._deliver(link, data, messages)
+        waiting_at = self._deliver(link, data, messages)
         # The input from the first message that must wait stays, with any control frames in it.
-        taken = at if left is None else left
+        taken = at if waiting_at is None else waiting_at
         for start, end in control_frames:
             if start < taken:
                 self._handle(link, data[start:end], now_ns)
         del link.input[:taken]
-        self._pause(link, left is not None, now_ns)
+        self._pause(link, waiting_at is not None, now_ns)
 
     def _check(self, link: Link, slot: memoryview) -> None:
         envelope = raft_messages.check(slot)
@@ -99,7 +99,8 @@ class PeerReceiver:
             )
 
     def _handle(self, link: Link, frame: bytes, now_ns: int) -> None:
-        tag = slots.HEADER.unpack_from(frame)[2]
+        """Handle a control frame. An open link may only send ALIVE, its sign of life."""
+        _, _, tag = slots.HEADER.unpack_from(frame)
         if tag == REFUSED:
             raise NotAPeer(f"it refuses this replica: {read_text(frame[slots.HEADER_BYTES :])}")
         if tag != ALIVE:
@@ -144,7 +145,8 @@ class PeerReceiver:
         if link.paused and not paused:
             # This replica did not read, so the other side does not count as silent.
             link.received_ns = now_ns
-        self.pauses += paused and not link.paused
+        if paused and not link.paused:
+            self.pauses += 1
         link.paused = paused
 
 
@@ -162,6 +164,7 @@ class LinkStatus:
     due: bool = field(default=False, init=False)
     """Consensus may not know the last state of every link yet. Set whenever a link changes."""
     _sent: dict[int, Hello] = field(factory=dict[int, Hello], init=False)
+    """The greeting of each replica whose link consensus believes to be up."""
 
     def send(self, links: Mapping[tuple[int, int], Link]) -> None:
         """Write a LINK for each message link whose state consensus does not know yet."""
@@ -175,15 +178,16 @@ class LinkStatus:
             if self.receive.write(slots.pack_link(replica, serves, up=False)):
                 del self._sent[replica]
         for replica, hello in up.items():
-            if self._sent.get(replica) != hello and self.receive.write(
-                slots.pack_link(
-                    replica,
-                    hello.serves,
-                    up=True,
-                    offers=hello.offers,
-                    address=hello.address,
-                    release=hello.release,
-                )
-            ):
+            if self._sent.get(replica) == hello:
+                continue
+            slot = slots.pack_link(
+                replica,
+                hello.serves,
+                up=True,
+                offers=hello.offers,
+                address=hello.address,
+                release=hello.release,
+            )
+            if self.receive.write(slot):
                 self._sent[replica] = hello
         self.due = up != self._sent

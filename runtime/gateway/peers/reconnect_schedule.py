@@ -16,6 +16,7 @@ from ...replica.config import PeerLimits
 from .handshake import LINKS
 
 NEVER_NS = 1 << 63
+"""The time of a link while an attempt is under way, so that no second one begins."""
 UNSET_NS = -1
 """The time of a link that the other replica should dial. `missing` replaces it with the time of the
 call back."""
@@ -85,12 +86,14 @@ class ReconnectSchedule:
         if retry is None:
             return
         limits = self.limits
+        replica, _ = key
+        # A link that stayed open for a while has worked, so the backoff starts anew.
         if open_ns > limits.retry_max_ns:
             retry.attempts = 0
         pause_ns = min(limits.retry_first_ns << min(retry.attempts, 32), limits.retry_max_ns)
         if refused:
             pause_ns = limits.refused_ns
-        elif key[0] > self.own:
+        elif replica > self.own:
             pause_ns = limits.call_back_ns
         retry.attempts += 1
         retry.at_ns = now_ns + pause_ns // 2 + self.rng.randrange(pause_ns // 2 + 1)

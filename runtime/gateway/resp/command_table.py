@@ -135,6 +135,7 @@ class CommandTable:
         lib.resp_set_peer(gateway, number, serves.encode(), resp.encode())
 
     def _rows(self) -> Iterator[dict[str, Any]]:
+        """Yield each command as the fields of a `struct resp_command`."""
         own = {command.name for command in self.commands}
         for number, (name, arity, queueable) in enumerate(BUILTINS, 1):
             if name not in own and (self.cache or name not in TRANSACTION):
@@ -142,6 +143,7 @@ class CommandTable:
         if self.cache:
             for encoded, entry in cache.COMMANDS.items():
                 name = encoded.decode()
+                # The cache has these three too, for transactions. They are listed as built-ins.
                 if name not in ("PING", "ECHO", "SELECT", *own):
                     yield _row(
                         name,
@@ -152,6 +154,7 @@ class CommandTable:
                         queueable=True,
                     )
             for kind, names in FOREIGN.items():
+                # The only field names the missing feature, for the error message.
                 fields = [{"name": kind.encode()}]
                 for name in set(names.split()) - own:
                     yield _row(name, -1, kind=lib.RESP_FOREIGN, fields=fields)

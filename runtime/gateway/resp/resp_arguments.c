@@ -7,16 +7,25 @@
 #include <ctype.h>
 #include <stdlib.h>
 
+/* The number of bytes that follow this first byte of a UTF-8 character, or UINT32_MAX if no character begins with it. */
+static uint32_t continuation_bytes(uint8_t first)
+{
+    if (first < 0x80)
+        return 0;
+    if (first >= 0xc2 && first < 0xe0)
+        return 1;
+    if (first >= 0xe0 && first < 0xf0)
+        return 2;
+    if (first >= 0xf0 && first < 0xf5)
+        return 3;
+    return UINT32_MAX;
+}
+
 static int is_utf8(const uint8_t *at, uint32_t length)
 {
     for (uint32_t i = 0; i < length;) {
         uint8_t first = at[i++];
-        /* The number of continuation bytes, or UINT32_MAX if no character begins with this byte. */
-        uint32_t more = first < 0x80                    ? 0
-                        : first >= 0xc2 && first < 0xe0 ? 1
-                        : (first & 0xf0) == 0xe0        ? 2
-                        : first >= 0xf0 && first < 0xf5 ? 3
-                                                        : UINT32_MAX;
+        uint32_t more = continuation_bytes(first);
         if (more > length - i)
             return 0;
         /* Refuse overlong forms, surrogates, and code points above U+10FFFF. */
@@ -30,12 +39,12 @@ static int is_utf8(const uint8_t *at, uint32_t length)
     return 1;
 }
 
-/* Pack an argument as the field's type. Returns NULL, or the error. */
-static const char *pack_argument(struct text *to, uint32_t value, const struct resp_word *word)
+/* Pack an argument as the field's type, which is an `enum resp_value`. Returns NULL, or the error. */
+static const char *pack_argument(struct text *to, uint32_t field_type, const struct resp_word *word)
 {
     int64_t integer;
     char digits[64], *end;
-    switch (value) {
+    switch (field_type) {
     case RESP_BYTES:
         pack_binary(to, word->at, word->length);
         return NULL;
@@ -48,20 +57,21 @@ static const char *pack_argument(struct text *to, uint32_t value, const struct r
     case RESP_BOOLEAN:
         if (resp_integer(word->at, word->length, &integer) != 0)
             return "ERR value is not an integer or out of range";
-        if (value == RESP_INTEGER)
+        if (field_type == RESP_INTEGER)
             pack_integer(to, integer);
         else if (integer == 0 || integer == 1)
             text_add(to, integer ? "\xc3" : "\xc2", 1); /* msgpack's true and false */
         else
             return "ERR value is not 0 or 1";
         return NULL;
-    default:
+    default: /* RESP_REAL */
         if (word->length == 0 || word->length >= sizeof digits || isspace(word->at[0]))
             return "ERR value is not a valid float";
         memcpy(digits, word->at, word->length);
         digits[word->length] = 0;
         double real = strtod(digits, &end);
-        if (*end || end != digits + word->length || real != real)
+        int is_nan = real != real;
+        if (*end || end != digits + word->length || is_nan)
             return "ERR value is not a valid float";
         pack_real(to, real);
         return NULL;

@@ -62,11 +62,11 @@ static void ping(const struct resp_request *request, struct text *answer)
 static void select_database(struct resp_client *client, const struct resp_request *request,
                             struct text *answer)
 {
-    int64_t number, count = client->server->limits.databases;
+    int64_t number, databases = client->server->limits.databases;
     /* Database 0 is always allowed, even in an app without a cache, which has no databases. */
     if (resp_integer(request->words[1].at, request->words[1].length, &number) != 0)
         text_print(answer, "-ERR value is not an integer or out of range\r\n");
-    else if (number < 0 || (number && number >= count))
+    else if (number != 0 && (number < 0 || number >= databases))
         text_print(answer, "-ERR DB index is out of range\r\n");
     else {
         client->database = (uint32_t)number;
@@ -82,9 +82,9 @@ static int check_password(struct gateway *gateway, struct resp_client *client,
                      const struct resp_word *user, const struct resp_word *password,
                      struct text *answer)
 {
-    int is_known = !user || (user->length == 7 && memcmp(user->at, "default", 7) == 0);
+    int is_default_user = !user || (user->length == 7 && memcmp(user->at, "default", 7) == 0);
     int token = token_find(&gateway->limits, password->at, password->length);
-    if (is_known && (token || !gateway->limits.tokens_count)) {
+    if (is_default_user && (token || !gateway->limits.tokens_count)) {
         client->connection->token = (uint8_t)token;
         client->authenticated = 1;
         return 1;
@@ -93,6 +93,7 @@ static int check_password(struct gateway *gateway, struct resp_client *client,
     return 0;
 }
 
+/* AUTH [user] password */
 static void authenticate(struct gateway *gateway, struct resp_client *client,
                          const struct resp_request *request, struct text *answer)
 {
@@ -152,6 +153,7 @@ static void hello(struct gateway *gateway, struct resp_client *client,
     bulk(answer, "modules"), text_print(answer, "*0\r\n");
 }
 
+/* Answer COMMAND, by which clients ask about the commands. Only their number is given; all lists are empty. */
 static void command(const struct resp_client *client, const struct resp_request *request,
                     struct text *answer)
 {
@@ -189,10 +191,10 @@ enum { PARAMETERS_COUNT = sizeof PARAMETERS / sizeof *PARAMETERS };
 /* Whether CONFIG SET may give this parameter this value. */
 static int accepts(uint32_t parameter, const struct resp_word *value)
 {
-    const char *present = PARAMETERS[parameter].value;
+    const char *current = PARAMETERS[parameter].value;
     return PARAMETERS[parameter].settable ||
-           (value->length == strlen(present) &&
-            strncasecmp((const char *)value->at, present, value->length) == 0);
+           (value->length == strlen(current) &&
+            strncasecmp((const char *)value->at, current, value->length) == 0);
 }
 
 /* Whether a pattern, in any case, matches this name in upper case. */
@@ -212,10 +214,12 @@ static void set_parameters(const struct resp_request *request, struct text *answ
 {
     const struct resp_word *words = request->words;
     for (uint32_t at = 2; at < request->count; at += 2) {
-        int settable = 0;
-        for (uint32_t known = 0; known < PARAMETERS_COUNT && at + 1 < request->count; known++)
-            settable |= word_is(&words[at], PARAMETERS[known].name) && accepts(known, &words[at + 1]);
-        if (settable)
+        int has_value = at + 1 < request->count;
+        int is_accepted = 0;
+        for (uint32_t known = 0; has_value && known < PARAMETERS_COUNT; known++)
+            if (word_is(&words[at], PARAMETERS[known].name) && accepts(known, &words[at + 1]))
+                is_accepted = 1;
+        if (is_accepted)
             continue;
         text_print(answer, "-ERR CONFIG SET failed: '");
         text_quote(answer, words[at].at, words[at].length, 64, 0);
@@ -225,6 +229,7 @@ static void set_parameters(const struct resp_request *request, struct text *answ
     text_print(answer, "+OK\r\n");
 }
 
+/* Answer CONFIG. Its GET lists the name and the value of each parameter that matches one of the patterns. */
 static void config(const struct resp_client *client, const struct resp_request *request,
                    struct text *answer)
 {

@@ -1,7 +1,8 @@
 /* resp_clients: answers Redis's CLIENT command, which names, lists and closes the connections of
  * Redis clients.
  *
- * The replies follow Redis's formats, with constants for the fields that mean nothing here. */
+ * The replies follow Redis's formats, with constants for the fields that mean nothing here. `resp_client_command`, at the
+ * end, picks the subcommand. A request's `words` are CLIENT, the subcommand, and its arguments. */
 #include "resp_clients.h"
 #include "connections.h"
 #include "resp_builtins.h"
@@ -40,6 +41,7 @@ void resp_other_subcommand(struct text *answer, const struct resp_word *subcomma
 
 /* --- the list */
 
+/* Write the line that describes one client in CLIENT LIST and CLIENT INFO. */
 static void write_client(const struct gateway *gateway, const struct connection *connection,
                          struct text *lines)
 {
@@ -49,9 +51,10 @@ static void write_client(const struct gateway *gateway, const struct connection 
     resp_write_address(connection, 0, address);
     resp_write_address(connection, 1, own);
     /* Copy the last command's name in lower case, with a terminating zero. */
-    for (uint32_t at = 0; last && at <= last->name_bytes && at < sizeof command; at++)
-        command[at] = (char)(at < last->name_bytes ? last->name[at] | (last->name[at] > '@' ? 32 : 0)
-                                                   : 0);
+    for (uint32_t at = 0; last && at <= last->name_bytes && at < sizeof command; at++) {
+        uint8_t letter = at < last->name_bytes ? last->name[at] : 0;
+        command[at] = (char)(letter >= 'A' ? letter | 0x20 : letter); /* 0x20 is ASCII's bit for lower case. */
+    }
     text_print(lines, "id=%llu addr=%s laddr=%s fd=%d name=%.*s age=%llu idle=%llu flags=%s db=%u",
                (unsigned long long)client->id, address, own, connection->fd, client->name_bytes,
                (const char *)client->name,
@@ -89,6 +92,7 @@ struct filter {
     int matches_none, skips_me;
 };
 
+/* Whether the word is the address of the connection's local end (if `own`), or else of its remote end. */
 static int is_address(const struct resp_word *word, const struct connection *connection, int own)
 {
     char address[RESP_ADDRESS_MAX];
@@ -96,18 +100,23 @@ static int is_address(const struct resp_word *word, const struct connection *con
     return strlen(address) == word->length && memcmp(address, word->at, word->length) == 0;
 }
 
+/* Whether the filter selects this connection. `me` is the client that has sent the command. */
 static int fits(const struct filter *filter, const struct connection *connection,
                 const struct resp_client *me)
 {
     const struct resp_client *client = connection->client;
     int64_t id;
-    int is_named = filter->ids_count == 0;
+    int matches_id = filter->ids_count == 0;
     for (uint32_t at = 0; at < filter->ids_count; at++)
-        is_named |= resp_integer(filter->ids[at].at, filter->ids[at].length, &id) == 0 &&
-                    (uint64_t)id == client->id;
-    return is_named && !filter->matches_none && !(filter->skips_me && client == me) &&
-           (!filter->address || is_address(filter->address, connection, 0)) &&
-           (!filter->own_address || is_address(filter->own_address, connection, 1));
+        if (resp_integer(filter->ids[at].at, filter->ids[at].length, &id) == 0 && (uint64_t)id == client->id)
+            matches_id = 1;
+    if (!matches_id || filter->matches_none)
+        return 0;
+    if (filter->skips_me && client == me)
+        return 0;
+    if (filter->address && !is_address(filter->address, connection, 0))
+        return 0;
+    return !filter->own_address || is_address(filter->own_address, connection, 1);
 }
 
 /* Read one pair of option and value. Returns 0, or -1 for a syntax error. */
@@ -128,11 +137,14 @@ static int read_filter(struct filter *filter, const struct resp_word *option)
         filter->matches_none |= !word_is(value, "DEFAULT");
     else if (word_is(option, "SKIPME") && (word_is(value, "YES") || word_is(value, "NO")))
         filter->skips_me = word_is(value, "YES");
-    else if (!word_is(option, "TYPE") || !word_is(value, "NORMAL"))
+    else if (word_is(option, "TYPE") && word_is(value, "NORMAL"))
+        return 0; /* Every client here is of this type. */
+    else
         return -1;
     return 0;
 }
 
+/* CLIENT LIST [ID id ... | TYPE type] */
 static void list_clients(struct gateway *gateway, const struct resp_client *client,
                          const struct resp_request *request, struct text *answer)
 {
@@ -140,11 +152,15 @@ static void list_clients(struct gateway *gateway, const struct resp_client *clie
     struct filter filter = {0};
     struct text lines = {0};
     uint32_t number = 0;
+    int is_valid = request->count == 2;
     if (request->count > 3 && word_is(&words[2], "ID")) {
-        filter.ids = &words[3], filter.ids_count = request->count - 3;
-    } else if (request->count != 2 &&
-               (request->count != 4 || !word_is(&words[2], "TYPE") ||
-                read_filter(&filter, &words[2]) != 0)) {
+        filter.ids = &words[3];
+        filter.ids_count = request->count - 3;
+        is_valid = 1;
+    } else if (request->count == 4 && word_is(&words[2], "TYPE")) {
+        is_valid = read_filter(&filter, &words[2]) == 0;
+    }
+    if (!is_valid) {
         text_print(answer, "-ERR syntax error\r\n");
         return;
     }
@@ -161,11 +177,12 @@ static void list_clients(struct gateway *gateway, const struct resp_client *clie
 static void kill_clients(struct gateway *gateway, struct resp_client *client,
                          const struct resp_request *request, struct text *answer)
 {
-    struct filter filter = {.skips_me = request->count > 3};
+    int has_options = request->count > 3;
+    struct filter filter = {.skips_me = has_options};
     uint32_t number = 0, killed = 0;
     if (request->count == 3)
         filter.address = &request->words[2];
-    for (uint32_t at = 2; request->count > 3 && at < request->count; at += 2) {
+    for (uint32_t at = 2; has_options && at < request->count; at += 2) {
         if (at + 1 == request->count || read_filter(&filter, &request->words[at]) != 0) {
             text_print(answer, "-ERR syntax error\r\n");
             return;
@@ -180,7 +197,7 @@ static void kill_clients(struct gateway *gateway, struct resp_client *client,
         else
             connection_hang_up(gateway, other);
     }
-    if (request->count > 3)
+    if (has_options)
         text_print(answer, ":%u\r\n", killed);
     else
         text_print(answer, killed ? "+OK\r\n" : "-ERR No such client\r\n");
@@ -216,6 +233,7 @@ void resp_client_command(struct gateway *gateway, struct resp_client *client, st
     } else if ((word_is(&words[1], "SETINFO") && request->count == 4) ||
                ((word_is(&words[1], "NO-EVICT") || word_is(&words[1], "NO-TOUCH")) &&
                 request->count == 3)) {
+        /* These settings make no difference here, so they are accepted and ignored. */
         text_print(answer, "+OK\r\n");
     } else if (word_is(&words[1], "GETREDIR") && request->count == 2) {
         text_print(answer, ":-1\r\n");

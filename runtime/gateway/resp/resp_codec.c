@@ -2,7 +2,12 @@
  * resp_codec.h describes the functions.
  *
  * The parser's errors have Redis's wording. The hexadecimal constants are the type bytes of the
- * msgpack specification. */
+ * msgpack specification.
+ *
+ * The file has four parts: the parser of requests; `struct text`, a growing buffer; the `pack_` functions, which write
+ * msgpack; and the readers of msgpack, of which `resp_reply` converts a whole value to a reply. A request's *words* are
+ * the command's name and its arguments. A *bulk* is RESP's string with a length. The *head* of a msgpack value is its
+ * type byte, together with the number, length or count that follows it. */
 #include "resp_codec.h"
 #include <ctype.h>
 #include <stdarg.h>
@@ -13,20 +18,22 @@ enum { LINE_MAX = 32, NESTING_MAX = 8 };
 
 int resp_integer(const uint8_t *at, uint32_t length, int64_t *value)
 {
-    /* The index of the first digit, which is 1 if the number is negative. */
-    uint32_t digit = length && at[0] == '-';
-    uint64_t sum = 0, limit = digit ? UINT64_C(1) << 63 : INT64_MAX;
-    if (length == digit || length > 20 || (at[digit] == '0' && length > 1))
+    int is_negative = length && at[0] == '-';
+    uint32_t first_digit = is_negative ? 1 : 0;
+    uint64_t magnitude = 0, limit = is_negative ? UINT64_C(1) << 63 : INT64_MAX;
+    if (length == first_digit || length > 20)
         return -1;
-    for (uint32_t i = digit; i < length; i++) {
+    if (at[first_digit] == '0' && length > 1)
+        return -1; /* a leading zero, or "-0" */
+    for (uint32_t i = first_digit; i < length; i++) {
         if (at[i] < '0' || at[i] > '9')
             return -1;
-        uint64_t next = at[i] - '0';
-        if (sum > (limit - next) / 10)
+        uint64_t digit = at[i] - '0';
+        if (magnitude > (limit - digit) / 10)
             return -1;
-        sum = sum * 10 + next;
+        magnitude = magnitude * 10 + digit;
     }
-    *value = digit ? (int64_t)(0 - sum) : (int64_t)sum;
+    *value = is_negative ? (int64_t)(0 - magnitude) : (int64_t)magnitude;
     return 0;
 }
 
@@ -38,7 +45,8 @@ static int broken(struct resp_request *request, const char *reason)
     return RESP_BROKEN;
 }
 
-/* Parse the integer from `at` to the end of its line; `*next` is the start of the next line. */
+/* Parse the integer from `at` to the end of its line; `*next` is the start of the next line. Returns a resp_state.
+ * `too_long` and `invalid` are the texts of the two possible errors. */
 static int line_integer(struct resp_request *request, const uint8_t *bytes, uint64_t available,
                         uint32_t at, const char *too_long, const char *invalid, int64_t *value,
                         uint32_t *next)
@@ -59,16 +67,16 @@ static int line_integer(struct resp_request *request, const uint8_t *bytes, uint
  * The words point into `bytes`. */
 static int parse_array(struct resp_request *request, const uint8_t *bytes, uint64_t available)
 {
-    static const char *const LENGTH = "invalid multibulk length",
-                            *const BULK = "invalid bulk length";
+    static const char *const BAD_COUNT = "invalid multibulk length";
+    static const char *const BAD_LENGTH = "invalid bulk length";
     int64_t count, length;
     uint32_t at;
-    int state = line_integer(request, bytes, available, 1, "too big mbulk count string", LENGTH,
+    int state = line_integer(request, bytes, available, 1, "too big mbulk count string", BAD_COUNT,
                              &count, &at);
     if (state != RESP_READY)
         return state;
     if (count > WORDS_MAX)
-        return broken(request, LENGTH);
+        return broken(request, BAD_COUNT);
     request->count = 0;
     for (int64_t i = 0; i < count; i++) {
         if (at == available)
@@ -79,12 +87,12 @@ static int parse_array(struct resp_request *request, const uint8_t *bytes, uint6
                      isprint(bytes[at]) ? bytes[at] : '?');
             return broken(request, reason);
         }
-        state = line_integer(request, bytes, available, at + 1, "too big bulk count string", BULK,
+        state = line_integer(request, bytes, available, at + 1, "too big bulk count string", BAD_LENGTH,
                              &length, &at);
         if (state != RESP_READY)
             return state;
         if (length < 0 || length > WORD_BYTES_MAX)
-            return broken(request, BULK);
+            return broken(request, BAD_LENGTH);
         if (i == (int64_t)request->words_max ||
             at + length + 2 > (int64_t)request->request_bytes_max)
             return broken(request, "the request is too large");
@@ -100,7 +108,9 @@ static int parse_array(struct resp_request *request, const uint8_t *bytes, uint6
 
 static int hex_of(uint8_t digit)
 {
-    return isdigit(digit) ? digit - '0' : isxdigit(digit) ? tolower(digit) - 'a' + 10 : -1;
+    if (isdigit(digit))
+        return digit - '0';
+    return isxdigit(digit) ? tolower(digit) - 'a' + 10 : -1;
 }
 
 /* Decode the escape sequence after a backslash in double quotes. Returns its length. */
@@ -110,16 +120,18 @@ static uint32_t unescape(const uint8_t *at, const uint8_t *end, uint8_t *to)
         *to = (uint8_t)(hex_of(at[1]) * 16 + hex_of(at[2]));
         return 3;
     }
-    const char *const from = "nrtba", *const into = "\n\r\t\b\a",
-                      *found = at[0] ? strchr(from, at[0]) : NULL;
-    *to = found ? (uint8_t)into[found - from] : at[0];
+    const char *const letters = "nrtba";
+    const char *const meanings = "\n\r\t\b\a";
+    const char *letter = at[0] ? strchr(letters, at[0]) : NULL;
+    *to = letter ? (uint8_t)meanings[letter - letters] : at[0];
     return 1;
 }
 
-/* Read a word, quoted or not. Returns its end, or NULL if a quote is not closed. */
+/* Copy a word to `*to` without its quotes and escapes, and advance `*to`. Returns the end of the word, or NULL if a quote
+ * is not closed, or if anything but a space follows the closing quote. */
 static const uint8_t *inline_word(const uint8_t *at, const uint8_t *end, uint8_t **to)
 {
-    uint8_t quote = 0;
+    uint8_t quote = 0; /* the opening quote, while inside one */
     while (at < end) {
         if (!quote) {
             if (isspace(*at))
@@ -144,10 +156,10 @@ static const uint8_t *inline_word(const uint8_t *at, const uint8_t *end, uint8_t
 }
 
 /* Parse an inline request, a line of words as a person would type it. The words are unquoted into
- * the request's arena. */
+ * the request's `arena`, a buffer that the caller provides. */
 static int parse_inline(struct resp_request *request, const uint8_t *bytes, uint64_t available)
 {
-    /* When it is packed as msgpack, a word of one letter takes three times as much. */
+    /* A word of one letter takes three bytes as msgpack, so the line may have only a third of the limit for requests. */
     uint64_t longest = request->request_bytes_max / 3 < INLINE_BYTES_MAX
                            ? request->request_bytes_max / 3
                            : INLINE_BYTES_MAX;
@@ -319,10 +331,12 @@ enum kind {
     KIND_MAP, KIND_BAD
 };
 
-/* The head of the value at `at`: its kind, its value or count, and the size of the head. */
+/* Read the head of the value at `at`, and return its kind. `*value` gets the number, length or count, and `*head` the
+ * size of the head. */
 static enum kind head_of(const uint8_t *at, uint64_t available, uint64_t *value, uint32_t *head)
 {
-    static const struct { uint8_t first, kind, bytes; } LONG[] = {
+    /* The forms whose first byte is only a type, with the size of the big-endian number that follows it. */
+    static const struct { uint8_t first, kind, bytes; } FORMS[] = {
         {0xc4, KIND_BYTES, 1},    {0xc5, KIND_BYTES, 2},    {0xc6, KIND_BYTES, 4},
         {0xd9, KIND_BYTES, 1},    {0xda, KIND_BYTES, 2},    {0xdb, KIND_BYTES, 4},
         {0xdc, KIND_ARRAY, 2},    {0xdd, KIND_ARRAY, 4},    {0xde, KIND_MAP, 2},
@@ -342,21 +356,25 @@ static enum kind head_of(const uint8_t *at, uint64_t available, uint64_t *value,
         *value = (uint64_t)(int64_t)(int8_t)first;
         return first < 0x80 ? KIND_UNSIGNED : KIND_SIGNED;
     }
-    if (first < 0xc0) {
-        *value = first & (first < 0xa0 ? 0x0f : 0x1f);
-        return first < 0x90 ? KIND_MAP : first < 0xa0 ? KIND_ARRAY : KIND_BYTES;
+    if (first < 0xa0) {
+        *value = first & 0x0f;
+        return first < 0x90 ? KIND_MAP : KIND_ARRAY;
     }
-    for (size_t i = 0; i < sizeof LONG / sizeof *LONG; i++) {
-        if (LONG[i].first != first)
+    if (first < 0xc0) {
+        *value = first & 0x1f;
+        return KIND_BYTES;
+    }
+    for (size_t i = 0; i < sizeof FORMS / sizeof *FORMS; i++) {
+        if (FORMS[i].first != first)
             continue;
-        if (available <= LONG[i].bytes)
+        if (available <= FORMS[i].bytes)
             return KIND_BAD;
-        *head = 1u + LONG[i].bytes;
-        *value = big_endian(at + 1, LONG[i].bytes);
+        *head = 1u + FORMS[i].bytes;
+        *value = big_endian(at + 1, FORMS[i].bytes);
         /* Extend the sign of a negative number. */
-        if (LONG[i].kind == KIND_SIGNED && LONG[i].bytes < 8 && *value >> (8 * LONG[i].bytes - 1))
-            *value |= UINT64_MAX << (8 * LONG[i].bytes);
-        return LONG[i].kind;
+        if (FORMS[i].kind == KIND_SIGNED && FORMS[i].bytes < 8 && *value >> (8 * FORMS[i].bytes - 1))
+            *value |= UINT64_MAX << (8 * FORMS[i].bytes);
+        return FORMS[i].kind;
     }
     return KIND_BAD;
 }
@@ -391,16 +409,16 @@ int unpack_unsigned(const uint8_t *at, uint64_t available, uint64_t *value, uint
 /* Write one msgpack value as a RESP reply. Returns the bytes that it has read, or -1. */
 static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t available, int depth);
 
-/* Write `count` values. With `skips`, write only every second one: a map with one field becomes
+/* Write `count` values. With `skips_keys`, write only every second one: a map with one field becomes
  * the field's value, without its name. */
 static int64_t reply_values(struct text *text, const uint8_t *at, uint64_t available, uint64_t count,
-                          int skips, int depth)
+                          int skips_keys, int depth)
 {
     /* A text that is marked as failed ignores all that is added to it. */
     struct text dropped = {.failed = 1};
     uint64_t used = 0;
     for (uint64_t i = 0; i < count; i++) {
-        struct text *to = skips && i % 2 == 0 ? &dropped : text;
+        struct text *to = skips_keys && i % 2 == 0 ? &dropped : text;
         int64_t bytes = reply_value(to, at + used, available - used, depth + 1);
         if (bytes < 0)
             return -1;
@@ -417,7 +435,7 @@ static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t availa
     if (depth > NESTING_MAX)
         return -1;
     enum kind kind = head_of(at, available, &value, &head);
-    int64_t more = 0;
+    int64_t body_bytes = 0; /* how many bytes follow the head, or -1 if they are invalid */
     char digits[40];
     switch (kind) {
     case KIND_NIL:
@@ -441,21 +459,21 @@ static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t availa
         if (value > available - head)
             return -1;
         text_bulk(text, at + head, (uint32_t)value);
-        more = (int64_t)value;
+        body_bytes = (int64_t)value;
         break;
     case KIND_ARRAY:
         text_print(text, "*%llu\r\n", (unsigned long long)value);
-        more = reply_values(text, at + head, available - head, value, 0, depth);
+        body_bytes = reply_values(text, at + head, available - head, value, 0, depth);
         break;
-    case KIND_MAP:
+    case KIND_MAP: /* It becomes an array of its keys and values. But a map with one field becomes that field's value. */
         if (value != 1)
             text_print(text, "*%llu\r\n", 2 * (unsigned long long)value);
-        more = reply_values(text, at + head, available - head, 2 * value, value == 1, depth);
+        body_bytes = reply_values(text, at + head, available - head, 2 * value, value == 1, depth);
         break;
     default:
         return -1;
     }
-    return more < 0 ? -1 : (int64_t)head + more;
+    return body_bytes < 0 ? -1 : (int64_t)head + body_bytes;
 }
 
 int64_t resp_reply(struct text *text, const uint8_t *at, uint64_t available)

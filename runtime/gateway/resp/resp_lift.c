@@ -1,6 +1,11 @@
 /* resp_lift: converts replies from RESP2 to RESP3, two versions of Redis's wire protocol. See
  * resp_lift.h.
  *
+ * Only three things differ: nil, the replies that become maps, and those that become arrays of pairs. The last two are
+ * a reply's *shape*. `commands` has the commands that the replies are for, each *packed* as a msgpack array of its
+ * words, and `lift->asked` is the offset of the next one. A transaction is packed as "EXEC count", followed by that many
+ * commands.
+ *
  * The replies may be cut anywhere, so this is a state machine. A reply's shape depends on its
  * command, so the machine steps through the commands as well. `open` counts the values that the
  * current reply still lacks: an array adds its length, and each value subtracts one. At 0, the next
@@ -9,20 +14,20 @@
 
 int64_t packed_command(const uint8_t *at, uint64_t available, int64_t *transaction)
 {
-    uint32_t count, head, length;
+    uint32_t words, head, length;
     int is_exec = 0;
     *transaction = 0;
-    if (unpack_array(at, available, &count, &head) != 0)
+    if (unpack_array(at, available, &words, &head) != 0)
         return -1;
     uint64_t used = head;
-    for (uint32_t i = 0; i < count; i++) {
+    for (uint32_t i = 0; i < words; i++) {
         if (unpack_binary(at + used, available - used, &length, &head) != 0)
             return -1;
-        const uint8_t *here = at + used + head;
-        if (i == 1 && is_exec && resp_integer(here, length, transaction) != 0)
+        const uint8_t *word = at + used + head;
+        if (i == 1 && is_exec && resp_integer(word, length, transaction) != 0)
             return -1;
         if (i == 0)
-            is_exec = length == 4 && memcmp(here, "EXEC", 4) == 0;
+            is_exec = length == 4 && memcmp(word, "EXEC", 4) == 0;
         used += head + length;
     }
     return (int64_t)used;
@@ -31,14 +36,19 @@ int64_t packed_command(const uint8_t *at, uint64_t available, int64_t *transacti
 /* The shape of the reply to this packed command. Its name is in upper case. */
 static enum resp_shape shape_of(const uint8_t *command, int64_t bytes)
 {
-    /* These are the msgpack prefixes of the commands: an array's head, and the name as a binary. */
+    /* These are the msgpack prefixes of the commands: an array's head, and the name as a binary. 0x9N begins
+     * an array of N words, and HRANDFIELD has four words only with WITHVALUES. */
     if (bytes > 10 && memcmp(command, "\x92\xc4\x07HGETALL", 10) == 0)
         return SHAPE_MAP;
     if (bytes > 13 && memcmp(command, "\x94\xc4\x0aHRANDFIELD", 13) == 0)
         return SHAPE_PAIRS;
-    return bytes > 6 && memcmp(command + 1, "\xc4\x03LCS", 5) == 0 ? SHAPE_MAP : SHAPE_PLAIN;
+    /* The number of LCS's arguments varies, so skip the array's head. Its reply is an array only with IDX. */
+    if (bytes > 6 && memcmp(command + 1, "\xc4\x03LCS", 5) == 0)
+        return SHAPE_MAP;
+    return SHAPE_PLAIN;
 }
 
+/* Take the next command, and prepare for its reply. Without `commands`, the reply is plain. Returns 0 or -1. */
 static int begin_reply(struct resp_lift *lift, const struct text *commands)
 {
     lift->shape = SHAPE_PLAIN;
@@ -76,6 +86,7 @@ static int write_head(struct resp_lift *lift, struct text *to, const struct text
     uint8_t kind = lift->line[0];
     uint32_t length = lift->line_bytes;
     lift->line_bytes = 0;
+    /* The line is the kind ('$' for a string, '*' for an array), the digits, and "\r\n". */
     if (length < 4 || resp_integer(lift->line + 1, length - 3, &number) != 0)
         return -1;
     lift->open--;
@@ -100,7 +111,8 @@ static int write_head(struct resp_lift *lift, struct text *to, const struct text
     }
     lift->shape = SHAPE_PLAIN; /* for the arrays within */
     /* The items of EXEC's reply count as replies of their own, since each has its own command. */
-    lift->open += lift->transaction ? 0 : (uint64_t)number;
+    if (!lift->transaction)
+        lift->open += (uint64_t)number;
     return 0;
 }
 
@@ -124,12 +136,14 @@ int resp_lift_add(struct resp_lift *lift, struct text *to, const struct text *co
                 lift->raw_left -= count;
             }
             text_add(to, at, (uint32_t)count);
-            at += count, length -= count;
+            at += count;
+            length -= count;
             continue;
         }
         if (!lift->line_bytes) {
             if (!lift->open && begin_reply(lift, commands) != 0)
                 return -1;
+            /* An even number of values is left before the first item of each pair. */
             if (lift->pairs && lift->open % 2 == 0)
                 text_add(to, "*2\r\n", 4);
             if (*at != '$' && *at != '*') {
@@ -140,9 +154,10 @@ int resp_lift_add(struct resp_lift *lift, struct text *to, const struct text *co
         }
         if (lift->line_bytes == sizeof lift->line)
             return -1;
-        lift->line[lift->line_bytes++] = *at++;
+        uint8_t byte = *at++;
         length--;
-        if (at[-1] == '\n' && write_head(lift, to, commands) != 0)
+        lift->line[lift->line_bytes++] = byte;
+        if (byte == '\n' && write_head(lift, to, commands) != 0)
             return -1;
     }
     return 0;

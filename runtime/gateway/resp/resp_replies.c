@@ -9,11 +9,22 @@
  * for, and makes it ANSWERED, or UNSENT again. `resp_send_replies` then sends the finished replies
  * from the front of the pipeline. Replies are made in version 2 of the protocol, and are *lifted*
  * (converted) for a client of version 3.
+ *
+ * A part's `payload` holds its commands, packed as msgpack, and `reply` the bytes that wait to go to the client. A
+ * *refusal* says that the replica did not take the request, as when it does not lead (`refuse_part`). An *answer* has a
+ * status and a body (`answer_part`). For one part of the cache, there may be several rounds:
+ *
+ * - A `large` payload is uploaded in pieces. `sent` bytes are confirmed, and `piece` more are in flight.
+ * - A long reply is fetched in pieces. `rest` is the cache's handle for the remainder, and `begun` says that the first
+ *   piece has arrived.
+ * - The answer covers only the first `done` commands. Those are dropped, and the others are sent again.
  */
 #include "resp_builtins.h"
 #include "resp_status.h"
 #include "connections.h"
 
+/* The statuses of an answer that this file tells apart. OUT_OF_ORDER means that an earlier request number is missing,
+ * and WINDOW that the session has too many unanswered commands. */
 enum {
     STATUS_OK = 0,
     STATUS_REJECTED = 1,
@@ -28,7 +39,7 @@ enum {
 enum { HANDSHAKE_NS = 1000000000 };
 
 /* Remove the first commands from the part. */
-static void drop(struct resp_part *part, uint64_t commands)
+static void drop_commands(struct resp_part *part, uint64_t commands)
 {
     uint64_t used = 0;
     int64_t transaction;
@@ -41,7 +52,7 @@ static void drop(struct resp_part *part, uint64_t commands)
     }
     memmove(part->payload.at, part->payload.at + used, part->payload.length - used);
     part->payload.length -= (uint32_t)used;
-    part->lift.asked = 0;
+    part->lift.asked = 0; /* This is resp_lift.c's offset into the payload. */
 }
 
 /* The number of replies that the client expects. A transaction has one. */
@@ -49,7 +60,8 @@ static uint32_t replies_of(const struct resp_part *part)
 {
     uint32_t replies = 0;
     uint64_t used = 0;
-    int64_t transaction, within = 0;
+    int64_t transaction; /* for an EXEC, the number of commands that follow it; else 0 */
+    int64_t left_in_transaction = 0;
     if (part->kind == RESP_APP)
         return 1;
     for (uint32_t i = 0; i < part->count; i++) {
@@ -58,10 +70,12 @@ static uint32_t replies_of(const struct resp_part *part)
         if (bytes < 0)
             break;
         used += (uint64_t)bytes;
-        /* `within` counts the commands that are left of a transaction. They share the reply of the
-         * EXEC before them. */
-        replies += within == 0;
-        within = within ? within - 1 : transaction;
+        if (left_in_transaction) {
+            left_in_transaction--; /* This command shares the reply of the EXEC before it. */
+        } else {
+            replies++;
+            left_in_transaction = transaction;
+        }
     }
     return replies;
 }
@@ -81,6 +95,8 @@ void resp_fail_part(struct gateway *gateway, struct connection *connection, stru
     }
 }
 
+/* Turn the replica's refusal into the error that Redis gives in a like case, since clients act on its first word. If
+ * this replica does not lead, the refusal's text is the leader's address, or empty. */
 static void refuse_part(struct gateway *gateway, struct connection *connection,
                         struct resp_part *part, const uint8_t *slot)
 {
@@ -108,17 +124,23 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
                            0);
         return;
     }
-    if (reason == REFUSED_NOT_LEADER && gateway->now_ns > connection->since_ns + HANDSHAKE_NS)
-        client->close_after_reply = 1;
-    if (reason == REFUSED_NOT_LEADER && length == 0)
-        reason_text = (const uint8_t *)"not known", length = 9;
-    else if (reason == REFUSED_NOT_LEADER)
-        reason_text = resp_address_of(client->server, reason_text, &length);
-    if (reason == REFUSED_NOT_READY && length == 0)
-        reason_text = (const uint8_t *)"this replica is not ready", length = 25;
-    resp_fail_part(gateway, connection, part,
-                   reason <= REFUSED_MEMORY_FULL && CODES[reason] ? CODES[reason] : "ERR refused", reason_text,
-                   length);
+    if (reason == REFUSED_NOT_LEADER) {
+        /* Redis clients look for the leader only when they connect, so make this one connect again. */
+        if (gateway->now_ns > connection->since_ns + HANDSHAKE_NS)
+            client->close_after_reply = 1;
+        if (length == 0) {
+            reason_text = (const uint8_t *)"not known";
+            length = 9;
+        } else {
+            reason_text = resp_address_of(client->server, reason_text, &length);
+        }
+    }
+    if (reason == REFUSED_NOT_READY && length == 0) {
+        reason_text = (const uint8_t *)"this replica is not ready";
+        length = 25;
+    }
+    const char *code = reason <= REFUSED_MEMORY_FULL && CODES[reason] ? CODES[reason] : "ERR refused";
+    resp_fail_part(gateway, connection, part, code, reason_text, length);
 }
 
 struct cache_answer { uint64_t done, rest; const uint8_t *resp; uint32_t length; };
@@ -130,6 +152,7 @@ static int unpack_replies(const uint8_t *at, uint64_t available, struct cache_an
 {
     uint64_t used = 1;
     uint32_t head, bytes;
+    /* msgpack's byte 0x8N begins a map of N fields. Each of the names has 4 letters. */
     if (available == 0 || at[0] < 0x82 || at[0] > 0x83)
         return -1;
     for (int fields = at[0] & 0x0f; fields; fields--) {
@@ -137,23 +160,29 @@ static int unpack_replies(const uint8_t *at, uint64_t available, struct cache_an
             return -1;
         const uint8_t *name = at + used + head;
         used += head + bytes;
-        uint64_t *number = memcmp(name, "done", 4) == 0   ? &answer->done
-                           : memcmp(name, "rest", 4) == 0 ? &answer->rest
-                                                          : NULL;
-        if (number && unpack_unsigned(at + used, available - used, number, &head) == 0) {
-            used += head;
-        } else if (!number && memcmp(name, "resp", 4) == 0 &&
-                   unpack_binary(at + used, available - used, &answer->length, &head) == 0) {
+        if (memcmp(name, "resp", 4) == 0) {
+            if (unpack_binary(at + used, available - used, &answer->length, &head) != 0)
+                return -1;
             answer->resp = at + used + head;
             used += head + answer->length;
-        } else {
-            return -1;
+            continue;
         }
+        uint64_t *number;
+        if (memcmp(name, "done", 4) == 0)
+            number = &answer->done;
+        else if (memcmp(name, "rest", 4) == 0)
+            number = &answer->rest;
+        else
+            return -1;
+        if (unpack_unsigned(at + used, available - used, number, &head) != 0)
+            return -1;
+        used += head;
     }
     return 0;
 }
 
-/* Reply bytes have arrived: send them if no earlier reply is pending. */
+/* Add the answer's replies to the part's. If they need no conversion and nothing waits before them, send them at once
+ * instead. */
 static void add_replies(struct gateway *gateway, struct connection *connection,
                         struct resp_part *part, const struct cache_answer *answer)
 {
@@ -177,31 +206,31 @@ static void answer_cache(struct gateway *gateway, struct connection *connection,
     static const char UNREADABLE[] = "the answer of the cache cannot be read";
     struct resp_client *client = connection->client;
     struct cache_answer answer = {.resp = body};
-    /* There are three kinds of answer. With `rest`, this one continues a long reply. With
-     * `is_piece`, it confirms a piece of a large request that is not the last. Any other must cover
-     * at least one command, if the part has any. */
-    uint64_t rest = part->rest;
-    int is_piece = part->large && !rest && part->sent + part->piece < part->payload.length;
+    /* Most answers must cover at least one command, if the part has any. There are two exceptions: one that continues a
+     * long reply, and one that confirms a piece of a large request other than the last. */
+    int continues_reply = part->rest != 0;
+    int confirms_piece = part->large && !continues_reply && part->sent + part->piece < part->payload.length;
+    int must_cover_command = part->count && !confirms_piece && !continues_reply;
     if (unpack_replies(body, bytes, &answer) != 0 || answer.done > part->count ||
-        (!answer.done && part->count && !is_piece && !rest)) {
+        (must_cover_command && !answer.done)) {
         resp_fail_part(gateway, connection, part, "ERR", (const uint8_t *)UNREADABLE,
                        sizeof UNREADABLE - 1);
         return;
     }
-    if (is_piece && !answer.done) {
+    if (confirms_piece && !answer.done) {
         part->sent += part->piece;
         part->state = PART_UNSENT;
         return;
     }
-    if (rest && answer.done) { /* The cache dropped the rest, as too large or fetched too late. */
+    if (continues_reply && answer.done) { /* The cache dropped the rest, as too large or fetched too late. */
         connection_hang_up(gateway, connection);
         return;
     }
     /* A transaction's SELECT takes effect only if EXEC ran, in which case its reply is an array and not nil ("*-1"). */
-    if (part->selects && !part->begun && answer.length > 1 && answer.resp[0] == '*' &&
-        answer.resp[1] != '-')
+    int begins_with_array = answer.length > 1 && answer.resp[0] == '*' && answer.resp[1] != '-';
+    if (part->selects && !part->begun && begins_with_array)
         client->database = part->database_after;
-    if (!rest)
+    if (!continues_reply)
         part->done = answer.done;
     part->begun |= answer.length != 0;
     add_replies(gateway, connection, part, &answer);
@@ -213,9 +242,10 @@ static void answer_cache(struct gateway *gateway, struct connection *connection,
     if (part->done == part->count || part->large)
         part->state = PART_ANSWERED;
     else
-        drop(part, part->done);
+        drop_commands(part, part->done);
 }
 
+/* Convert the msgpack result of an app's command to its reply. An empty result becomes OK. */
 static void answer_app(const struct resp_client *client, struct resp_part *part,
                        const uint8_t *body, uint32_t bytes)
 {
@@ -239,12 +269,13 @@ static void answer_part(struct gateway *gateway, struct connection *connection,
     struct resp_client *client = connection->client;
     const uint8_t *body = slot + WIRE_REPLY_BYTES;
     uint32_t bytes = wire_length(slot) - WIRE_REPLY_BYTES;
+    /* For INFO, ROLE and SENTINEL, any answer shows that this replica leads. The cache's also has statistics. */
     if (part->kind == RESP_STATUS) {
         struct cache_answer answer = {0};
-        int is_cache = client->server->limits.databases && wire_u16(slot + WIRE_STATUS_AT) == STATUS_OK &&
+        int has_statistics = client->server->limits.databases && wire_u16(slot + WIRE_STATUS_AT) == STATUS_OK &&
                        unpack_replies(body, bytes, &answer) == 0;
         resp_answer_status(gateway, connection, part, 1, NULL, 0, answer.resp,
-                           is_cache ? answer.length : 0);
+                           has_statistics ? answer.length : 0);
         return;
     }
     switch (wire_u16(slot + WIRE_STATUS_AT)) {
@@ -261,7 +292,7 @@ static void answer_part(struct gateway *gateway, struct connection *connection,
                        wire_without_details(slot) - WIRE_REPLY_BYTES);
         return;
     case STATUS_NO_SUCH_ACTOR:
-        if (part->kind == RESP_CACHE) { /* A COMMAND creates the cache's actor. */
+        if (part->kind == RESP_CACHE) { /* A query cannot create the cache's actor, so ask again as a command. */
             part->type = WIRE_COMMAND;
             part->state = PART_UNSENT;
         } else {
@@ -309,36 +340,41 @@ static void reuse_request_number(struct resp_client *client, const struct resp_p
         client->command_next = part->request;
 }
 
-/* Continue with the requests that have arrived in the meantime. */
+/* Continue with the requests that have arrived in the meantime. If the gateway already holds some, mark the connection
+ * as `stalled`, so that sockets.c offers them to the protocol without waiting for new bytes. */
 static void resume(struct gateway *gateway, struct connection *connection)
 {
     struct resp_client *client = connection->client;
-    int waits = client->parts_count || connection->leftover_bytes || client->input.complete;
-    if (!waits && !connection->readable)
+    int has_held_requests = client->parts_count || connection->leftover_bytes || client->input.complete;
+    if (!has_held_requests && !connection->readable)
         return;
-    connection->stalled = (uint8_t)waits;
+    connection->stalled = (uint8_t)has_held_requests;
     connection_make_ready(gateway, connection);
 }
 
 void resp_deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
     struct resp_client *client = connection->client;
-    /* A refusal's tag has the type of the refused request in its upper byte. */
-    uint16_t type = wire_type(slot), refused = type == WIRE_REFUSED ? wire_u16(slot + WIRE_TAG_AT) >> 8 : 0;
-    uint16_t asked = refused ? refused : type == WIRE_REPLY ? WIRE_COMMAND : WIRE_QUERY;
+    /* Find the type of the request that this slot is for. A refusal has it in the upper byte of its tag. Otherwise, a
+     * REPLY is for a command, and an ANSWER for a query. */
+    uint16_t type = wire_type(slot);
+    uint16_t refused_type = type == WIRE_REFUSED ? wire_u16(slot + WIRE_TAG_AT) >> 8 : 0;
+    uint16_t request_type = type == WIRE_REPLY ? WIRE_COMMAND : WIRE_QUERY;
+    if (refused_type)
+        request_type = refused_type;
     if (connection->state != CONNECTION_OPEN)
         return;
-    if (refused == WIRE_OPEN) {
+    if (refused_type == WIRE_OPEN) {
         client->opened = 0;
         return;
     }
-    struct resp_part *part = part_of(client, asked, wire_u64(slot + WIRE_REQUEST_OFFSET));
+    struct resp_part *part = part_of(client, request_type, wire_u64(slot + WIRE_REQUEST_OFFSET));
     if (!part)
         return;
     client->in_flight--;
     /* A refused command has not used up its number, just like one that was out of order. */
-    uint16_t status = refused ? STATUS_OUT_OF_ORDER : wire_u16(slot + WIRE_STATUS_AT);
-    if (refused)
+    uint16_t status = refused_type ? STATUS_OUT_OF_ORDER : wire_u16(slot + WIRE_STATUS_AT);
+    if (refused_type)
         refuse_part(gateway, connection, part, slot);
     else
         answer_part(gateway, connection, part, slot);
@@ -357,6 +393,7 @@ void resp_output_sent(struct gateway *gateway, struct connection *connection)
         resume(gateway, connection);
 }
 
+/* This replica has lost the lead. Hang up after the current batch, so that the client looks for the new leader. */
 void resp_deposed(struct gateway *gateway, struct connection *connection)
 {
     struct resp_client *client = connection->client;
@@ -370,6 +407,7 @@ void resp_send_replies(struct gateway *gateway, struct connection *connection)
     while (connection->state == CONNECTION_OPEN && client->parts_first < client->parts_count) {
         struct resp_part *part = &client->parts[client->parts_first];
         int answered = part->state == PART_ANSWERED;
+        /* The cache's part may have some replies before it is fully answered. Send those, but go no further. */
         if (!answered && part->kind != RESP_CACHE)
             break;
         if (part->reply.failed) {

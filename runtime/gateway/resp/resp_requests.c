@@ -9,6 +9,19 @@
  * part, and `resp_ask` sends the batch's parts. A client has one batch in flight at a time. A batch
  * ends early where the next request could otherwise run out of order: for example, a write may not
  * follow a query, and an app's command may not follow the cache's.
+ *
+ * A request's *words* are the command's name and its arguments. A part goes to the replica either as a COMMAND, which
+ * is written to the replicated log, or as a QUERY, which only reads. To *pack* is to encode as msgpack.
+ *
+ * `take_one` gives each request to one of these:
+ *
+ *   add_queued           a command inside a *transaction*, that is, between MULTI and EXEC; it is kept for EXEC
+ *   add_exec             EXEC, which adds the kept commands to the cache's part
+ *   add_cache            any other command of the cache
+ *   add_app              a command of the app
+ *   ask_status           INFO, ROLE and SENTINEL, whose answers depend on who leads
+ *   resp_answer_builtin  the other commands that need no actor
+ *   refuse, refuse_*     an error; as in Redis, it marks an open transaction as `aborted`, so that its EXEC fails
  */
 #include "resp_builtins.h"
 #include "authorization.h"
@@ -18,7 +31,10 @@
 #include <sys/random.h>
 
 enum {
-    OWN_REPLY_BYTES_MAX = 64 * 1024, EXEC_BYTES = 48, QUOTED_MAX = 128, INPUT_BYTES_MIN = 16 * 1024
+    OWN_REPLY_BYTES_MAX = 64 * 1024, /* a batch ends once the gateway's own replies in a part exceed this */
+    EXEC_BYTES = 48,                 /* room for the words that the gateway adds: "EXEC count watch", or a watch alone */
+    QUOTED_MAX = 128,                /* how many of a client's bytes an error repeats */
+    INPUT_BYTES_MIN = 16 * 1024      /* an incomplete request of this size is collected by resp_input.c */
 };
 
 /* --- the commands by name */
@@ -35,11 +51,12 @@ static struct resp_command **bucket_of(struct resp_server *server, const uint8_t
         struct resp_command **bucket = &server->commands[at % (2 * RESP_COMMANDS_MAX)];
         if (!*bucket)
             return bucket;
-        uint32_t i = 0;
-        while ((*bucket)->name_bytes == length && i < length &&
-               (*bucket)->name[i] == (uint8_t)toupper(name[i]))
-            i++;
-        if ((*bucket)->name_bytes == length && i == length)
+        if ((*bucket)->name_bytes != length)
+            continue;
+        uint32_t matched = 0;
+        while (matched < length && (*bucket)->name[matched] == (uint8_t)toupper(name[matched]))
+            matched++;
+        if (matched == length)
             return bucket;
     }
 }
@@ -58,6 +75,7 @@ int resp_add_command(struct gateway *gateway, int protocol, const struct resp_co
     return 0;
 }
 
+/* Return the command that the current request names, or NULL. */
 static const struct resp_command *command_of(struct resp_server *server)
 {
     const struct resp_word *name = server->request.words;
@@ -82,8 +100,10 @@ static int open_client(struct gateway *gateway, struct connection *connection)
     if (!client->server->begun_ns)
         client->server->begun_ns = gateway->now_ns;
     client->command_next = client->query_next = 1;
+    /* The cache tells clients' WATCHes apart by number, so the first number is random. It is cut to 62 bits, so that it
+     * still fits a signed integer as it counts up. */
     memcpy(&client->watch, client->session, 8);
-    client->watch >>= 2; /* It fits into a signed integer, and counts up from there. */
+    client->watch >>= 2;
     client->authenticated = gateway->limits.tokens_count == 0;
     connection->state = CONNECTION_OPEN;
     return routes_bind(&gateway->routes, client->session, number) ? WIRE_FINE
@@ -123,6 +143,7 @@ static void free_client(struct connection *connection)
     connection->client = NULL;
 }
 
+/* A client is not read while a part of its batch awaits an answer, or while it leaves too many replies unread. */
 int resp_may_read(struct connection *connection)
 {
     struct resp_client *client = connection->client;
@@ -175,6 +196,7 @@ static struct text *next_reply(struct resp_client *client)
     return &last->reply;
 }
 
+/* Answer the request with an error. */
 static enum taken refuse(struct resp_client *client, const char *reason)
 {
     client->aborted |= client->multi;
@@ -182,6 +204,7 @@ static enum taken refuse(struct resp_client *client, const char *reason)
     return TAKEN;
 }
 
+/* Answer the request with an error that states the limit which it exceeds. */
 static enum taken refuse_beyond(struct resp_client *client, const char *reason, uint32_t bytes_max)
 {
     client->aborted |= client->multi;
@@ -189,7 +212,7 @@ static enum taken refuse_beyond(struct resp_client *client, const char *reason, 
     return TAKEN;
 }
 
-static enum taken unknown(struct resp_client *client, const struct resp_request *request)
+static enum taken refuse_unknown(struct resp_client *client, const struct resp_request *request)
 {
     struct text quoted = {0};
     struct text *answer = next_reply(client);
@@ -209,7 +232,7 @@ static enum taken unknown(struct resp_client *client, const struct resp_request 
     return TAKEN;
 }
 
-/* An upper bound on the request's packed size. */
+/* An upper bound on the request's packed size. The msgpack head of the array, and of each word, has at most 5 bytes. */
 static uint32_t packed_bound(const struct resp_request *request)
 {
     uint32_t bytes = 5;
@@ -235,34 +258,47 @@ static void pack_number(struct text *to, uint64_t number)
                 (uint32_t)snprintf(digits, sizeof digits, "%llu", (unsigned long long)number));
 }
 
-/* Find or start the part for `bytes` more of the cache's commands. */
-static enum taken cache_part(const struct gateway *gateway, struct resp_client *client,
-                             struct resp_batch *batch, uint32_t bytes, int reads,
-                             struct resp_part **part)
+/* Whether `bytes` more of the cache's commands can join the part that the batch already has for the cache. `room` is
+ * the most that one slot holds. */
+static int can_join_cache_part(struct resp_client *client, const struct resp_part *part, uint32_t bytes, uint32_t room)
+{
+    if (part != last_part(client))
+        return 0; /* Their replies would overtake those of the later parts. */
+    if (bytes > room || part->large)
+        return 0; /* A large request is uploaded in pieces, in a part of its own. */
+    if (part->selects || part->database != client->database)
+        return 0; /* A part names one database, and its transaction's SELECT may yet change the client's. */
+    return part->payload.length + bytes <= room;
+}
+
+/* Find or start the batch's part for the cache, and reserve `bytes` for more commands in it. `reads` says that these
+ * commands only read. `*part` is set only if the result is TAKEN. */
+static enum taken reserve_in_cache_part(const struct gateway *gateway, struct resp_client *client,
+                                        struct resp_batch *batch, uint32_t bytes, int reads, struct resp_part **part)
 {
     const struct resp_limits *limits = &client->server->limits;
     uint32_t room = resp_payload_room(gateway, client->server);
-    int starts = !batch->cache, large = bytes > room;
-    uint64_t new_bytes = large ? room : bytes;
-    if (starts)
+    int is_new_part = !batch->cache;
+    int is_large = bytes > room;
+    uint64_t new_bytes = is_large ? room : bytes;
+    if (is_new_part)
         new_bytes += WIRE_COMMAND_BYTES + limits->key_bytes + BODY_HEAD_BYTES;
     /* A batch has one part for the cache. If these commands cannot join it, they wait for the next batch. */
-    if (!starts && (batch->cache != last_part(client) || large || batch->cache->large ||
-                    batch->cache->selects || batch->cache->database != client->database ||
-                    batch->cache->payload.length + bytes > room))
+    if (!is_new_part && !can_join_cache_part(client, batch->cache, bytes, room))
         return NEXT_BATCH;
     if (!reads && batch->queries)
         return NEXT_BATCH;
     if (batch->bytes + new_bytes > batch->room)
         return batch->bytes ? NEXT_BATCH : NO_ROOM;
-    if (starts) {
+    if (is_new_part) {
         batch->cache = new_part(client, PART_UNSENT);
         batch->cache->kind = RESP_CACHE;
         batch->cache->type = WIRE_QUERY;
         batch->cache->database = client->database;
-        batch->cache->large = (uint8_t)large;
+        batch->cache->large = (uint8_t)is_large;
     }
-    if (!reads || large)
+    /* The part stays a query until a write joins it. The pieces of a large request are always commands. */
+    if (!reads || is_large)
         batch->cache->type = WIRE_COMMAND;
     batch->bytes += new_bytes;
     *part = batch->cache;
@@ -280,28 +316,31 @@ static enum taken add_cache(struct gateway *gateway, struct resp_client *client,
 {
     const struct resp_request *request = &client->server->request;
     struct resp_part *part;
-    int watches = is_cache_command(command, "WATCH"), ends = is_cache_command(command, "UNWATCH");
-    if (ends && !client->watching) {
+    int is_watch = is_cache_command(command, "WATCH");
+    int is_unwatch = is_cache_command(command, "UNWATCH");
+    if (is_unwatch && !client->watching) {
         text_print(next_reply(client), "+OK\r\n");
         return TAKEN;
     }
-    /* A scan must be sent as a query, since within a command of the log it would take all its steps at once. */
+    /* A scan (SCAN or HSCAN) returns a few keys and a cursor only if it is sent as a query. In a logged command it would
+     * go through all keys at once. So it must not join a part that writes. */
     if (command->scans && batch->cache && batch->cache->type == WIRE_COMMAND)
         return NEXT_BATCH;
-    enum taken taken = cache_part(gateway, client, batch, packed_bound(request) + EXEC_BYTES,
-                                  (int)command->reads, &part);
+    enum taken taken = reserve_in_cache_part(gateway, client, batch, packed_bound(request) + EXEC_BYTES,
+                                             (int)command->reads, &part);
     if (taken != TAKEN)
         return taken;
     part->count++;
     batch->queries |= (int)command->scans; /* No write may join it. */
-    if (!watches && !ends) {
+    if (!is_watch && !is_unwatch) {
         pack_command(&part->payload, command, request);
         return TAKEN;
     }
     /* WATCH and UNWATCH get the number of the client's watch as their first argument. A new watch takes a new
      * number. */
-    client->watch += !client->watching;
-    client->watching = (uint8_t)watches;
+    if (!client->watching)
+        client->watch++;
+    client->watching = (uint8_t)is_watch;
     pack_array(&part->payload, request->count + 1);
     pack_binary(&part->payload, command->name, command->name_bytes);
     pack_number(&part->payload, client->watch);
@@ -324,6 +363,7 @@ static enum taken add_queued(struct resp_client *client, const struct resp_comma
     if (client->queued.length + packed_bound(request) >
         client->server->limits.request_bytes_max - EXEC_BYTES)
         return refuse_beyond(client, "ERR the transaction is too large", client->server->limits.request_bytes_max);
+    /* Remember a valid SELECT. resp_replies.c switches the client to that database if the transaction runs. */
     if (command->kind == RESP_BUILTIN && command->builtin == BUILTIN_SELECT &&
         resp_integer(request->words[1].at, request->words[1].length, &database) == 0 &&
         database >= 0 && database < client->server->limits.databases) {
@@ -344,8 +384,7 @@ void resp_end_transaction(struct resp_client *client)
 }
 
 /* Handle EXEC. The transaction goes to the cache as "EXEC count [watch]", followed by its queued commands. */
-static enum taken execute(struct gateway *gateway, struct resp_client *client,
-                          struct resp_batch *batch)
+static enum taken add_exec(struct gateway *gateway, struct resp_client *client, struct resp_batch *batch)
 {
     if (!client->multi)
         return refuse(client, "ERR EXEC without MULTI");
@@ -358,11 +397,10 @@ static enum taken execute(struct gateway *gateway, struct resp_client *client,
         struct resp_part *part;
         if (client->selects && batch->cache)
             return NEXT_BATCH; /* its reply must come alone, to show whether its SELECT took effect */
-        enum taken taken = cache_part(gateway, client, batch, client->queued.length + EXEC_BYTES, 0,
-                                      &part);
+        enum taken taken = reserve_in_cache_part(gateway, client, batch, client->queued.length + EXEC_BYTES, 0, &part);
         if (taken != TAKEN)
             return taken;
-        pack_array(&part->payload, 2 + client->watching);
+        pack_array(&part->payload, client->watching ? 3 : 2);
         pack_binary(&part->payload, "EXEC", 4);
         pack_number(&part->payload, client->queued_count);
         if (client->watching)
@@ -400,6 +438,7 @@ static enum taken ask_status(struct resp_client *client, struct resp_batch *batc
 
 /* --- the app's commands */
 
+/* Add a command of the app as a part of its own. Its second word is the key of the actor that gets it. */
 static enum taken add_app(struct gateway *gateway, struct resp_client *client,
                           struct resp_batch *batch,
                           const struct resp_command *command)
@@ -412,13 +451,18 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client,
         return refuse_beyond(client, "ERR the key is too long", gateway->limits.key_bytes_max);
     const char *reason = resp_pack_arguments(&packed, command, request);
     uint64_t slot_bytes = wire_padded(WIRE_COMMAND_BYTES + (uint64_t)packed.length);
-    if (!reason && slot_bytes + WIRE_COMMAND_BYTES > gateway_small_frame_bytes(gateway)) {
+    if (reason) {
+        text_free(&packed);
+        return refuse(client, reason);
+    }
+    /* The slot must leave room for the OPEN that may precede it. */
+    if (slot_bytes + WIRE_COMMAND_BYTES > gateway_small_frame_bytes(gateway)) {
         text_free(&packed);
         return refuse_beyond(client, "ERR the request is too large", gateway_small_frame_bytes(gateway) - 2 * WIRE_COMMAND_BYTES);
     }
-    if (reason || batch->bytes + slot_bytes > batch->room) {
+    if (batch->bytes + slot_bytes > batch->room) {
         text_free(&packed);
-        return reason ? refuse(client, reason) : batch->bytes ? NEXT_BATCH : NO_ROOM;
+        return batch->bytes ? NEXT_BATCH : NO_ROOM;
     }
     struct resp_part *part = new_part(client, PART_UNSENT);
     part->kind = RESP_APP;
@@ -442,12 +486,22 @@ static int is_allowed_before_auth(const struct resp_command *command)
 }
 
 /* Whether a command runs at once between MULTI and EXEC, instead of being queued. */
-static int frames_transaction(const struct resp_command *command)
+static int runs_at_once(const struct resp_command *command)
 {
     return command->kind == RESP_BUILTIN &&
            (command->builtin == BUILTIN_MULTI || command->builtin == BUILTIN_EXEC ||
             command->builtin == BUILTIN_DISCARD || command->builtin == BUILTIN_QUIT ||
             command->builtin == BUILTIN_RESET);
+}
+
+/* A positive arity is the exact number of words, and a negative one the minimum. */
+static int has_right_arity(const struct resp_command *command, uint32_t words)
+{
+    if (command->arity > 0)
+        return words == (uint32_t)command->arity;
+    if (command->words_max && words > command->words_max)
+        return 0;
+    return (int64_t)words >= -(int64_t)command->arity;
 }
 
 /* Process one complete request. If the result is not TAKEN, nothing has changed. */
@@ -457,19 +511,21 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client,
     const struct resp_request *request = &client->server->request;
     const struct resp_command *command = command_of(client->server);
     struct resp_part *last = last_part(client);
-    if (client->parts_count >= RESP_PARTS_MAX - 1 ||
-        (last && last->state == PART_ANSWERED && last->reply.length > OWN_REPLY_BYTES_MAX))
+    int has_long_own_reply = last && last->state == PART_ANSWERED && last->reply.length > OWN_REPLY_BYTES_MAX;
+    if (client->parts_count >= RESP_PARTS_MAX - 1 || has_long_own_reply)
         return NEXT_BATCH;
     if (!command && (word_is(request->words, "POST") || word_is(request->words, "HOST:"))) {
-        client->close_after_reply = 1; /* A cross-protocol request from a web page. */
+        /* This is HTTP, by which a web page could smuggle commands in. Hang up, as Redis does. */
+        client->close_after_reply = 1;
         return TAKEN;
     }
     if (!client->authenticated && !(command && is_allowed_before_auth(command)))
         return refuse(client, "NOAUTH Authentication required.");
     if (!command)
-        return unknown(client, request);
+        return refuse_unknown(client, request);
     client->last_command = command;
     client->server->commands_done++;
+    /* A foreign command is one of Redis that the cache lacks. Its only field names the missing feature. */
     if (command->kind == RESP_FOREIGN) {
         client->aborted |= client->multi;
         text_print(next_reply(client),
@@ -478,28 +534,26 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client,
                    (const char *)command->name, (const char *)command->fields[0].name);
         return TAKEN;
     }
-    /* A positive arity is the exact number of words, and a negative one the minimum. */
-    if (command->arity > 0 ? request->count != (uint32_t)command->arity
-                           : (int64_t)request->count < -(int64_t)command->arity ||
-                                 (command->words_max && request->count > command->words_max)) {
+    if (!has_right_arity(command, request->count)) {
         client->aborted |= client->multi;
         wrong_arity(next_reply(client), request->words);
         return TAKEN;
     }
-    if ((command->kind == RESP_CACHE || command->kind == RESP_APP) && !command->reads &&
-        connection_lacks(gateway, client->connection) & RIGHT_COMMANDS)
+    int may_write = (command->kind == RESP_CACHE || command->kind == RESP_APP) && !command->reads;
+    if (may_write && connection_lacks(gateway, client->connection) & RIGHT_COMMANDS)
         return refuse(client, "NOPERM the token has the role read, and this command may write");
-    if (client->multi && !frames_transaction(command))
+    if (client->multi && !runs_at_once(command))
         return add_queued(client, command);
     if (command->kind == RESP_BUILTIN && command->builtin == BUILTIN_SELECT && batch->cache)
         return NEXT_BATCH;
     /* PING and ECHO join the cache's commands that directly precede them, so that they do not end the batch. */
-    if (command->kind == RESP_CACHE || (command->queueable && batch->cache && batch->cache == last))
+    int follows_cache_part = batch->cache && batch->cache == last;
+    if (command->kind == RESP_CACHE || (command->queueable && follows_cache_part))
         return add_cache(gateway, client, batch, command);
     if (command->kind == RESP_APP)
         return add_app(gateway, client, batch, command);
     if (command->builtin == BUILTIN_EXEC)
-        return execute(gateway, client, batch);
+        return add_exec(gateway, client, batch);
     if (command->builtin == BUILTIN_INFO || command->builtin == BUILTIN_ROLE ||
         command->builtin == BUILTIN_SENTINEL)
         return ask_status(client, batch);
@@ -509,8 +563,11 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client,
 
 /* --- receiving */
 
-/* Parse the next request, which begins at `at`. Returns a resp_state. `*used` grows by what was
- * moved to the client's input. */
+/* Parse the next request, which begins at `at`, into `server->request`. Returns a resp_state.
+ *
+ * Most requests are parsed where they lie. A long one arrives over many reads, so its bytes are moved to
+ * `client->input`, and are added to `*used`. If that request exceeds a limit, the result is RESP_READY without any
+ * words, and `input->refused` has the error. */
 static int next_request(struct resp_client *client, const uint8_t *at, uint64_t length,
                         uint64_t *used)
 {
@@ -557,9 +614,13 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
     struct resp_input *input = &client->input;
     uint64_t used = 0;
     /* First send the parts that are left over. No new batch begins while any of them is unanswered. */
-    if (!resp_may_read(connection) ||
-        (client->parts_count && (resp_ask(gateway, connection, to) != 0 || client->in_flight)))
+    if (!resp_may_read(connection))
         return 0;
+    if (client->parts_count) {
+        int has_sent_all = resp_ask(gateway, connection, to) == 0;
+        if (!has_sent_all || client->in_flight)
+            return 0;
+    }
     while (connection->state == CONNECTION_OPEN && (used < bytes || input->complete) &&
            resp_may_read(connection)) {
         uint64_t room = to->room - to->bytes;
@@ -579,6 +640,7 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
                 taken = take_one(gateway, client, &batch);
             if (taken != TAKEN)
                 break;
+            /* `next_request` has already counted the bytes of a request that was collected in `input`. */
             if (input->begun)
                 resp_input_free(input, &client->server->input_bytes);
             else

@@ -28,17 +28,21 @@ static const char MASTER[] = "mymaster";
 void resp_set_peer(struct gateway *gateway, int protocol, const char *serves, const char *resp)
 {
     struct resp_server *server = (struct resp_server *)gateway->protocols[protocol];
-    /* Use the entry with this address, or else the first free one. */
+    /* Use the entry with this address, or else the first free one, which a backward search finds last. An entry is free
+     * if its `serves` is empty. */
     struct resp_peer *entry = NULL;
     for (uint32_t at = RESP_PEERS_MAX; at-- > 0;) {
         struct resp_peer *peer = &server->peers[at];
-        if (!*peer->serves || strcmp(peer->serves, serves) == 0)
+        if (strcmp(peer->serves, serves) == 0) {
             entry = peer;
-        if (strcmp(peer->serves, serves) == 0)
             break;
+        }
+        if (!*peer->serves)
+            entry = peer;
     }
     if (!entry || strlen(serves) >= RESP_ADDRESS_MAX || strlen(resp) >= RESP_ADDRESS_MAX)
         return;
+    /* A peer without an address for Redis clients frees its entry. */
     snprintf(entry->serves, RESP_ADDRESS_MAX, "%s", *resp ? serves : "");
     snprintf(entry->resp, RESP_ADDRESS_MAX, "%s", resp);
 }
@@ -64,8 +68,10 @@ void resp_write_address(const struct connection *connection, int own, char *to)
     char host[INET6_ADDRSTRLEN] = "127.0.0.1";
     unsigned port = 0;
     struct sockaddr *address = (struct sockaddr *)&name;
-    if (connection->fd >= 0 && (own ? getsockname(connection->fd, address, &length)
-                                    : getpeername(connection->fd, address, &length)) == 0) {
+    int failed = 1;
+    if (connection->fd >= 0)
+        failed = own ? getsockname(connection->fd, address, &length) : getpeername(connection->fd, address, &length);
+    if (!failed) {
         if (name.ss_family == AF_INET6) {
             inet_ntop(AF_INET6, &((struct sockaddr_in6 *)&name)->sin6_addr, host, sizeof host);
             port = ntohs(((struct sockaddr_in6 *)&name)->sin6_port);
@@ -108,19 +114,27 @@ static struct status status_of(const struct connection *connection, int leads,
 
 /* --- INFO */
 
+/* Read the start of a file into `to` as a string, which is empty if the file cannot be read. */
+static void read_file(const char *path, char *to, size_t capacity)
+{
+    size_t length = 0;
+    FILE *file = fopen(path, "r");
+    if (file) {
+        length = fread(to, 1, capacity - 1, file);
+        fclose(file);
+    }
+    to[length] = 0;
+}
+
 /* Return the resident memory of the logic process, which holds the state, or 0. It is found by its title among this
  * process's siblings. */
 static unsigned long long memory_bytes(void)
 {
-    char path[64], line[64], children[512];
+    char path[64], title[64], children[512];
     unsigned long long pages = 0;
     int parent = (int)getppid();
     snprintf(path, sizeof path, "/proc/%d/task/%d/children", parent, parent);
-    FILE *file = fopen(path, "r");
-    size_t read = file ? fread(children, 1, sizeof children - 1, file) : 0;
-    if (file)
-        fclose(file);
-    children[read] = 0;
+    read_file(path, children, sizeof children);
     for (char *next = children; *next;) {
         char *end;
         long pid = strtol(next, &end, 10);
@@ -128,15 +142,11 @@ static unsigned long long memory_bytes(void)
             break;
         next = end;
         snprintf(path, sizeof path, "/proc/%ld/cmdline", pid);
-        file = fopen(path, "r");
-        read = file ? fread(line, 1, sizeof line - 1, file) : 0;
-        if (file)
-            fclose(file);
-        line[read] = 0;
-        if (strncmp(line, "leftfold: logic", 15) != 0)
+        read_file(path, title, sizeof title);
+        if (strncmp(title, "leftfold: logic", 15) != 0)
             continue;
         snprintf(path, sizeof path, "/proc/%ld/statm", pid);
-        file = fopen(path, "r");
+        FILE *file = fopen(path, "r");
         if (file && fscanf(file, "%*u %llu", &pages) != 1)
             pages = 0;
         if (file)
@@ -146,7 +156,7 @@ static unsigned long long memory_bytes(void)
     return pages * (unsigned long long)sysconf(_SC_PAGESIZE);
 }
 
-/* Commands per second since the last INFO. */
+/* Commands per second since the last measurement. One that is less than 0.1 s old is repeated. */
 static unsigned long long rate_of(struct resp_server *server, uint64_t now_ns)
 {
     uint64_t passed_ns = now_ns - server->rate_ns;
@@ -158,7 +168,8 @@ static unsigned long long rate_of(struct resp_server *server, uint64_t now_ns)
     return server->rate;
 }
 
-/* Whether the client wants this section. `words` has its arguments, each with a zero byte. */
+/* Whether the client wants this section. `words` has INFO and its arguments, each ended by a zero byte. Without
+ * arguments, the client wants all sections. */
 static int wants(const struct text *words, const char *section)
 {
     const char *at = (const char *)words->at, *end = at + words->length;
@@ -174,6 +185,9 @@ static int wants(const struct text *words, const char *section)
     return 0;
 }
 
+/* Answer INFO. `databases` has the statistics of the cache (the actor that implements Redis's data types), or is empty.
+ * It is a *bulk*, RESP's string with a length, and has these lines: the length; the numbers of expired keys, hits and
+ * misses; and one line for each database. */
 static void write_info(struct gateway *gateway, const struct connection *connection,
                        const struct text *words, const struct status *status,
                        const uint8_t *databases, uint32_t databases_bytes, struct text *answer)
@@ -181,14 +195,16 @@ static void write_info(struct gateway *gateway, const struct connection *connect
     const struct resp_client *client = connection->client;
     struct resp_server *server = client->server;
     struct text lines = {0};
-    /* `databases` is a bulk string: a line with its length, a line with three numbers (expired keys, hits, misses), and
-     * a line for each database. `first` and `second` are the ends of the first two lines. */
-    const uint8_t *first = databases_bytes && databases[0] == '$'
-                               ? memchr(databases, '\n', databases_bytes)
-                               : NULL;
-    const uint8_t *second = first ? memchr(first + 1, '\n', databases_bytes -
-                                                               (uint32_t)(first + 1 - databases))
-                                  : NULL;
+    const uint8_t *length_end = NULL, *counts_end = NULL; /* the ends of the first two lines of `databases` */
+    if (databases_bytes && databases[0] == '$')
+        length_end = memchr(databases, '\n', databases_bytes);
+    if (length_end)
+        counts_end = memchr(length_end + 1, '\n', databases_bytes - (uint32_t)(length_end + 1 - databases));
+    long long counts[3] = {0};
+    char *next = (char *)(uintptr_t)length_end; /* strtoll skips this line break. */
+    for (int at = 0; counts_end && at < 3; at++)
+        counts[at] = strtoll(next, &next, 10);
+    long long expired = counts[0], hits = counts[1], misses = counts[2];
     if (wants(words, "SERVER"))
         text_print(&lines,
                    "# Server\r\nredis_version:" RESP_VERSION "\r\nredis_mode:standalone\r\n"
@@ -211,10 +227,6 @@ static void write_info(struct gateway *gateway, const struct connection *connect
         text_print(&lines, "# Persistence\r\nloading:%d\r\naof_enabled:1\r\naof_last_write_status:ok\r\n"
                            "rdb_last_bgsave_status:ok\r\n\r\n",
                    !status->leads && !*status->host);
-    long long numbers[3] = {0};
-    char *next = (char *)(uintptr_t)first; /* strtoll skips this line break. */
-    for (int at = 0; second && at < 3; at++)
-        numbers[at] = strtoll(next, &next, 10);
     if (wants(words, "STATS"))
         text_print(&lines,
                    "# Stats\r\ntotal_connections_received:%llu\r\ntotal_commands_processed:%llu\r\n"
@@ -223,7 +235,7 @@ static void write_info(struct gateway *gateway, const struct connection *connect
                    (unsigned long long)server->clients_count,
                    (unsigned long long)server->commands_done, rate_of(server, gateway->now_ns),
                    (unsigned long long)gateway->report.turned_away,
-                   numbers[0], numbers[1], numbers[2]);
+                   expired, hits, misses);
     if (wants(words, "REPLICATION")) {
         text_print(&lines, "# Replication\r\nrole:%s\r\n", status->leads ? "master" : "slave");
         if (status->leads)
@@ -239,8 +251,8 @@ static void write_info(struct gateway *gateway, const struct connection *connect
         text_print(&lines, "# Cluster\r\ncluster_enabled:0\r\n\r\n");
     if (wants(words, "KEYSPACE")) {
         text_print(&lines, "# Keyspace\r\n");
-        if (second)
-            text_add(&lines, second + 1, databases_bytes - (uint32_t)(second + 1 - databases) - 2);
+        if (counts_end) /* Copy the lines of the databases, without the "\r\n" that ends the bulk string. */
+            text_add(&lines, counts_end + 1, databases_bytes - (uint32_t)(counts_end + 1 - databases) - 2);
     }
     text_bulk(answer, lines.at, lines.length);
     answer->failed |= lines.failed;
@@ -267,6 +279,7 @@ static void write_role(const struct status *status, struct text *answer)
     text_print(answer, ":0\r\n");
 }
 
+/* Describe the leader as a Sentinel describes the master that it watches. */
 static void write_master(const struct resp_client *client, const struct status *status,
                          struct text *answer)
 {
@@ -289,38 +302,39 @@ static void write_master(const struct resp_client *client, const struct status *
     }
 }
 
-/* Answer SENTINEL. In `words`, the subcommand (`about`) and the master's name follow the
- * command. */
+/* Answer SENTINEL. Redis's Sentinels are servers that tell clients where a master is, and each replica poses as one.
+ * `words` has the command, the subcommand and perhaps the master's name, each ended by a zero byte. */
 static void write_sentinel(const struct resp_client *client, const struct text *words,
                            const struct status *status, struct text *answer)
 {
-    const char *about = (const char *)words->at, *end = about + words->length, *name;
-    about += strlen(about) + 1;
-    struct resp_word word = {(const uint8_t *)about, (uint32_t)strlen(about)};
-    name = about + word.length + 1 < end ? about + word.length + 1 : "";
-    int is_known = strcmp(name, MASTER) == 0;
-    if (word_is(&word, "MASTERS")) {
+    const char *command = (const char *)words->at, *end = command + words->length;
+    const char *second_word = command + strlen(command) + 1;
+    struct resp_word subcommand = {(const uint8_t *)second_word, (uint32_t)strlen(second_word)};
+    const char *third_word = second_word + subcommand.length + 1;
+    const char *name = third_word < end ? third_word : "";
+    int names_our_master = strcmp(name, MASTER) == 0;
+    if (word_is(&subcommand, "MASTERS")) {
         text_print(answer, "*%d\r\n", *status->host != 0);
         if (*status->host)
             write_master(client, status, answer);
-    } else if (word_is(&word, "GET-MASTER-ADDR-BY-NAME")) {
-        if (is_known && *status->host) {
+    } else if (word_is(&subcommand, "GET-MASTER-ADDR-BY-NAME")) {
+        if (names_our_master && *status->host) {
             text_print(answer, "*2\r\n");
             bulk(answer, status->host), bulk(answer, status->port);
         } else {
             text_print(answer, client->resp3 ? "_\r\n" : "*-1\r\n");
         }
-    } else if (!word_is(&word, "MASTER") && !word_is(&word, "SLAVES") &&
-               !word_is(&word, "REPLICAS") && !word_is(&word, "SENTINELS") &&
-               !word_is(&word, "CKQUORUM")) {
-        resp_other_subcommand(answer, &word, "SENTINEL",
+    } else if (!word_is(&subcommand, "MASTER") && !word_is(&subcommand, "SLAVES") &&
+               !word_is(&subcommand, "REPLICAS") && !word_is(&subcommand, "SENTINELS") &&
+               !word_is(&subcommand, "CKQUORUM")) {
+        resp_other_subcommand(answer, &subcommand, "SENTINEL",
                               "CKQUORUM GET-MASTER-ADDR-BY-NAME MASTER MASTERS REPLICAS SENTINELS "
                               "SLAVES");
-    } else if (!is_known) {
+    } else if (!names_our_master) {
         text_print(answer, "-ERR No such master with that name\r\n");
-    } else if (word_is(&word, "CKQUORUM")) {
+    } else if (word_is(&subcommand, "CKQUORUM")) {
         text_print(answer, *status->host ? "+OK\r\n" : "-NOQUORUM there is no leader\r\n");
-    } else if (word_is(&word, "MASTER")) {
+    } else if (word_is(&subcommand, "MASTER")) {
         write_master(client, status, answer);
     } else {
         text_print(answer, "*0\r\n");
