@@ -30,6 +30,11 @@ current version skips all this.
 Each class has its own version, and each slot says in which version its message was written.
 What the header of a snapshot says of its classes, and which changes are refused, is in
 schema/compatibility.py.
+
+The file has three parts. `upcast` and `mark_inverse` mark the methods. `Versions` holds the marked
+methods of one class, and runs them. `versions_of` and the functions after it check a class when it
+is defined, and build its `Versions`. A *step* is one upcaster, and is numbered by the version that
+it reads. A *release* replaces the running build of the app, and converts the state for the new one.
 """
 
 import decimal
@@ -65,6 +70,7 @@ def split_name(fields: Fields) -> Fields:
 ```
 """
 Lift = Callable[[Fields], Fields]
+"""An upcaster or an inverse."""
 L = TypeVar("L", bound=Lift)
 
 VERSION_MAX = 255
@@ -125,8 +131,9 @@ def upcast(
         raise DefinitionError("@upcast(of=...): give the class whose objects it converts")
 
     def decorate(method: L) -> L:
-        function: Any = getattr(method, "__func__", method)
-        function.__upcasts__, function.__after__ = from_version, after
+        function: Any = getattr(method, "__func__", method)  # Unwrap the staticmethod.
+        function.__upcasts__ = from_version
+        function.__after__ = after
         function.__of__ = of
         function.__drops__ = _field_names(drops)
         function.__reinterprets__ = _field_names(reinterprets)
@@ -144,7 +151,9 @@ def mark_inverse(
 ) -> None:
     """Mark a static method as the inverse of an upcaster. `inverse` documents the options."""
     function: Any = getattr(method, "__func__", method)
-    if function.__qualname__.rpartition(".")[0] != upcaster.__qualname__.rpartition(".")[0]:
+    inverse_class, _, _ = function.__qualname__.rpartition(".")
+    upcaster_class, _, _ = upcaster.__qualname__.rpartition(".")
+    if inverse_class != upcaster_class:
         raise DefinitionError(
             f"{function.__qualname__}: define it beside {upcaster.__qualname__}, as a static method"
         )
@@ -254,10 +263,12 @@ class Versions:
         refusal = self.refusal(version)
         if refusal is not None:
             raise UnreadableVersion(refusal)
-        is_checked = Decoding.source is DataOrigin.OTHER_BUILD and RUNNING_ENTRY.rules.values_kept
+        # Older cluster versions lack both rules, and their releases must replay as they ran.
+        is_from_other_build = Decoding.source is DataOrigin.OTHER_BUILD
+        is_checked = is_from_other_build and RUNNING_ENTRY.rules.values_kept
         # Remember the names now, since an upcaster may change the dict.
-        stored = tuple(fields) if is_checked else ()
-        if Decoding.source is DataOrigin.OTHER_BUILD and RUNNING_ENTRY.rules.upcasters_isolated:
+        stored_names = tuple(fields) if is_checked else ()
+        if is_from_other_build and RUNNING_ENTRY.rules.upcasters_isolated:
             # Replicas convert actors in different orders, so a change to the `decimal` context must
             # not reach the next actor.
             with decimal.localcontext():
@@ -265,7 +276,9 @@ class Versions:
         else:
             fields = self._lift_from(version, fields, between)
         if is_checked and not self.fields.issuperset(fields):
-            known = self.fields.union(stored, removed, *former_names_of(self.cls).values())
+            # A name that the class lacks is fine if it was stored, was removed, or is a field's
+            # former name. Any other was added by an upcaster, and its value would be lost.
+            known = self.fields.union(stored_names, removed, *former_names_of(self.cls).values())
             for name in fields:
                 if name not in known:
                     raise UpcastFailed(self.invention(version, str(name), self.name, self.fields))
@@ -316,8 +329,11 @@ class Versions:
         name, function = self.inverses[step]
         converts = getattr(function, "__converts__", {})
         try:
-            plain = (each for each in converts if each in fields and each not in objects)
-            typed = {each: converts[each](fields[each]) for each in plain}
+            typed = {
+                field: converts[field](fields[field])
+                for field in converts
+                if field in fields and field not in objects
+            }
             result = _under_watch(_call_inverse, function, fields | typed)
         except MemoryError:
             raise
@@ -332,7 +348,7 @@ class Versions:
         inverses."""
         steps = (*self.steps.items(), *self.inverses.items())
         functions: list[Any] = [function for step, (_, function) in steps if step >= version]
-        return frozenset(name for each in functions for name in each.__reinterprets__)
+        return frozenset(name for function in functions for name in function.__reinterprets__)
 
     def class_upcast_from(self, step: int) -> type | None:
         """Return the class in `of=` of the upcaster from this version, if it has one."""
@@ -350,6 +366,8 @@ class Versions:
         return self._run(step, call, fields)
 
     def _run(self, step: int, call: Callable[[Lift, Fields], Fields], fields: Fields) -> Fields:
+        """Run the upcaster from the version `step` by means of `call`, which converts its `types=`.
+        Raise UpcastFailed if it fails or returns no dict."""
         name, upcaster = self.steps[step]
         try:
             fields = _under_watch(call, upcaster, fields)
@@ -451,7 +469,8 @@ def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
 
 def _marked_functions(cls: type, mark: str, decorator: str) -> list[tuple[str, Any]]:
     """Check and return the static methods of a class and its bases that have the attribute `mark`,
-    each with its name. A method that a subclass overrides without the mark does not count."""
+    each with its name. A method that a subclass overrides without the mark does not count.
+    `decorator` is the name of the decorator that sets the mark, for error messages."""
     marked: dict[str, Any] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
@@ -472,7 +491,9 @@ def _marked_functions(cls: type, mark: str, decorator: str) -> list[tuple[str, A
             raise DefinitionError(f"{where} must be a plain function that returns the fields")
         parameters = list(signature_of(function).parameters.values())
         positional = [
-            p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
+            parameter
+            for parameter in parameters
+            if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
         ]
         if len(parameters) != 1 or len(positional) != 1:
             raise DefinitionError(f"{where} must take one argument, the fields as a dict")

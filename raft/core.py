@@ -56,9 +56,30 @@ between calls: one write, one AppendEntries per peer, and one heartbeat round fo
 has finished. An *elector* is a voter of either half of a joint configuration (membership.py). An id
 of 0 means no replica, as in `leader_id` and `voted_for`.
 
-Below the inputs and `ready()`, the private methods are grouped by topic, in this order: sending,
-terms and roles, votes, a dropped batch, the follower's log, repair and snapshots, the membership,
-and the leader.
+The *hard state* is what a replica stores besides its log: its term, its vote and a commit index.
+Each write that `ready()` hands to the journal is a `Persist` with a rising *sequence* number. What
+is in a write is *submitted* from then on, and *durable* once `persisted` reports that number. *Log
+time* is the leader's clock as the entries record it.
+
+A leader keeps a `Progress` for each peer (progress.py), in which `match` is the last index that the
+peer is known to have, and `next` is the next index to send. It has two connections, or *flows*, to
+each peer: the regular one, and the *bulk* flow for snapshots and for a peer that is far behind. A
+*probe* is a message that asks how much of the log, or of a snapshot, the peer has. A leader numbers
+its heartbeats in *rounds*, and answers a query once a quorum has replied to a round that began
+after the query arrived. To *bootstrap*, or *found*, a cluster is to elect its first leader.
+
+The class begins with read-only properties, the inputs, the handover to the shell's fast path, and
+`ready()`. The private methods follow, grouped by topic in this order: sending, terms and roles,
+votes, a dropped batch, the follower's log, repair and snapshots, the membership, and the leader.
+
+The common case, an entry from its proposal to its application, passes through these methods:
+
+1. On the leader, `propose` appends the entry. `ready()` then sends it (`_replicate`) and submits it
+   to the journal (`_take_persist`).
+2. On a follower, `_on_append_entries` appends it. The reply waits for the follower's disk
+   (`_send`).
+3. On the leader, `_on_append_entries_reply` and `persisted` call `_advance_commit`.
+4. Once the entry is committed, `ready()` hands it to logic (`_take_apply`).
 
 Invariant: applied <= applying <= min(commit, durable) <= last (I6).
 """
@@ -128,8 +149,9 @@ class Received:
 
 @define
 class _Write:
-    """A Persist that the journal has not confirmed. `last` is lowered if the log is truncated
-    meanwhile."""
+    """A Persist that the journal has not confirmed. `last` is the log's last index as of this
+    write, and is lowered if the log is truncated meanwhile. `chunk_bytes` is the size of the
+    snapshot chunks in the write."""
 
     sequence: int
     hard_state: HardState
@@ -139,7 +161,8 @@ class _Write:
 
 @define
 class _PendingRead:
-    """A query batch: which index it must see, and which heartbeat round confirms it."""
+    """A query batch: which index it must see, and which heartbeat round confirms it. `context` is
+    the shell's number for the batch."""
 
     context: int
     index: int
@@ -147,6 +170,7 @@ class _PendingRead:
 
 
 def _check_recovered(hard_state: HardState, log: Log, applied: int, damage: Damage | None) -> None:
+    """Raise StateLost if the recovered log lacks entries that the journal has not reported lost."""
     if damage is None and hard_state.commit > log.last:
         raise StateLost(
             f"Committed up to {hard_state.commit} and a snapshot at {applied}, "
@@ -222,6 +246,7 @@ class Raft:
         if self._may_bootstrap and self.membership.electors == frozenset({self.id}):
             raise StateLost("The log may have been lost, and there is no other voter to ask.")
 
+        # Whether each voter that has answered the current campaign has granted its vote.
         self._votes: dict[int, bool] = {}
         # The term that the last pre-campaign asked about.
         self._asked_term = 0
@@ -241,6 +266,7 @@ class Raft:
         # The index of this leader's first entry. It is 0 on any other replica, and on a leader
         # before start_term(), so it also tells whether proposals can be accepted.
         self._term_start_index = 0
+        # The peer that is to take over as leader, and whether it has been told to campaign.
         self._transfer_target = 0
         self._transfer_sent = False
         # The index that a peer has and this leader's own disk still lacks, and for how many ticks.
@@ -254,12 +280,15 @@ class Raft:
         self._durable_last = log.last
         self._submitted_hard_state = hard_state
         self._submitted_last = log.last
+        # For the next write: the first submitted entry to remove, the snapshot after which the log
+        # now starts, and a loss of entries that was just noticed.
         self._truncate_from: int | None = None
         self._restart: Restart | None = None
         self._new_damage: Damage | None = None
         self._damage_sequence = 0  # The write that records the damage.
         self._chunks: list[SnapshotChunk] = []
         self._undurable_chunk_bytes = 0
+        # The sequence numbers of the last submitted write, and of the last durable one.
         self._sequence = 0
         self._persisted = 0
         self._writes: deque[_Write] = deque()
@@ -283,9 +312,10 @@ class Raft:
         self._send_waiting: deque[tuple[int, Message]] = deque()
         self._fetch: list[Fetch] = []
         self._fetch_chunks: list[FetchChunk] = []
-        self._restore: int | None = None
+        self._restore: int | None = None  # The index of a snapshot that logic has to load.
         self._repaired = False
         self._doubt_ended = False
+        # What ready() has last reported, so that it can tell the shell of changes.
         self._reported = (self.role, self.term, self.leader_id)
         self._reported_membership = self.membership
         if self._repair is not None and self._repair.may_be_emptied:
@@ -333,8 +363,8 @@ class Raft:
         is below its own.
         """
         membership = self.membership
-        settled = self.commit >= self.membership_index > 0
-        return settled and not self.is_member and membership.last_id >= self.id
+        is_committed = self.commit >= self.membership_index > 0
+        return is_committed and not self.is_member and membership.last_id >= self.id
 
     @property
     def is_damaged(self) -> bool:
@@ -356,8 +386,10 @@ class Raft:
     @property
     def is_founding(self) -> bool:
         """Is this replica waiting for all initial members, to bootstrap the cluster?"""
-        others = self.membership.electors - {self.id}
-        return not (self.log.last or self.leader_id) and self._may_campaign() and bool(others)
+        if self.log.last or self.leader_id:
+            return False
+        other_electors = self.membership.electors - {self.id}
+        return self._may_campaign() and bool(other_electors)
 
     @property
     def is_catching_up(self) -> bool:
@@ -376,11 +408,9 @@ class Raft:
     def membership_at(self, index: int) -> Membership:
         """The configuration that was active at `index`, which a snapshot there records."""
         assert self.log.first - 1 <= index <= self.log.last, index
-        position = (
-            bisect_right(self._configurations, index, key=lambda configuration: configuration[0])
-            - 1
-        )
-        return self._configurations[position][1]
+        following = bisect_right(self._configurations, index, key=lambda pair: pair[0])
+        _, membership = self._configurations[following - 1]
+        return membership
 
     def needed_from(self) -> int:
         """The first entry that a responsive peer still needs, or last + 1 if there is none.
@@ -390,6 +420,7 @@ class Raft:
         needed = self.log.last + 1
         for progress in self._peers.values():
             if progress.is_heard(self.config.election_ticks):
+                # A peer that is being sent a snapshot will need the entries after that snapshot.
                 outgoing = progress.outgoing
                 match = progress.match if outgoing is None else outgoing.snapshot.index
                 needed = min(needed, match + 1)
@@ -424,6 +455,9 @@ class Raft:
         vote.
         """
         if self.role is FOLLOWER and self.leader_id:
+            # `rank` counts the followers that campaign before this one. The election timer is set
+            # as if the leader had been silent for a whole timeout, so that `_has_live_leader` is
+            # false and this replica may vote for one of them.
             rank = sum(id < self.id for id in self.membership.electors - {self.leader_id})
             self._election_elapsed = self.config.election_ticks
             self._election_timeout = self._election_elapsed + 1 + rank * SUCCESSOR_TICKS
@@ -437,6 +471,7 @@ class Raft:
         self.config = config
         self._has_work = True
         if not self._quick_rounds:
+            # Scale the timeout that was drawn at random to the new range.
             self._election_timeout = self._election_timeout * config.election_ticks // ticks_before
         elif self.leader_id:
             # This replica suspects its leader. Shift both timers, so that it still does, and keeps
@@ -513,7 +548,9 @@ class Raft:
         Returns None if this replica is not (yet) the leader, is transferring leadership, or has too
         much unapplied. `refusal()` explains which, and `leader_id` says whom to ask instead.
 
-        `time_ns` is log time; the shell must ensure that it never decreases within a log.
+        `time_ns` is log time; the shell must ensure that it never decreases within a log. `note` is
+        stored with the entry for the shell's use. An entry that exceeds the limit on unapplied
+        bytes by itself is accepted once all others have been applied.
         """
         assert kind != CONFIGURATION, "change() is for these"
         if not self._term_start_index or self._transfer_target:
@@ -559,7 +596,7 @@ class Raft:
         changed = self.membership.changed(change)
         if isinstance(changed, Refused):
             return changed
-        if changed.outgoing:
+        if changed.outgoing:  # The voters change, and `outgoing` has the old ones.
             responsive = frozenset(
                 peer
                 for peer, progress in self._peers.items()
@@ -619,8 +656,11 @@ class Raft:
             for peer in self.membership.voters - {self.id} - excluded
             if not self._peers[peer].repairing
         ]
+        if not eligible:
+            return 0
         # The id is negated in the tuples, so that the lowest id wins a tie.
-        return -max(eligible)[2] if eligible else 0
+        _, _, negated_id = max(eligible)
+        return -negated_id
 
     def persisted(self, sequence: int) -> None:
         """Record that the journal has synced every Persist up to `sequence`."""
@@ -639,6 +679,7 @@ class Raft:
             self._check_repaired(self._repair)
         self._check_doubt()
         if self.role is CANDIDATE and self._durable_hard_state.term == self.term:
+            # The candidate's own vote is durable now. In doubt, it refuses itself (doubt.py).
             self._count_vote(self.id, granted=not self.is_in_doubt)
         elif self.role is LEADER:
             self._advance_commit()
@@ -648,7 +689,8 @@ class Raft:
         assert self._applied <= index <= self._applying, (self._applied, index, self._applying)
         self._applied = index
         while self._unapplied and self._unapplied[0][0] <= index:
-            self._unapplied_bytes -= self._unapplied.popleft()[1]
+            _, body_bytes = self._unapplied.popleft()
+            self._unapplied_bytes -= body_bytes
 
     def fetched(self, peer: int, entries: tuple[Entry, ...]) -> None:
         """Send the entries that the journal has read for a Fetch.
@@ -674,15 +716,15 @@ class Raft:
         if progress is None or outgoing is None:
             return
         if (outgoing.snapshot.index, outgoing.fetching) != (index, offset):
-            return
+            return  # The transfer no longer waits for this chunk.
         outgoing.fetching = None
         self._has_work = True
         if not chunk:
             progress.needs_snapshot(self._stored)
             if progress.outgoing is not None:
-                progress.outgoing.probe_sent = (
-                    True  # Ask again with the next heartbeat, not at once.
-                )
+                # Count the probe as sent, so that it goes out after the next heartbeat, not at
+                # once.
+                progress.outgoing.probe_sent = True
         elif not outgoing.probing and outgoing.next == offset:
             outgoing.next += len(chunk)
             self._send_chunk(peer, outgoing.snapshot, offset, chunk)
@@ -744,14 +786,16 @@ class Raft:
 
         A peer may be behind, as long as nothing can be sent to it before it answers.
         """
-        started = self._term_start_index
+        term_start = self._term_start_index
         return (
             self.role is LEADER
-            and len(self._quorum) == 1
-            and all(map(self._is_steady, self._peers.values()))
-            and 0 < started <= self.commit
+            and len(self._quorum) == 1  # The configuration is not a joint one.
+            and all(map(self._is_peer_steady, self._peers.values()))
+            # The term's first entry and the configuration are committed.
+            and 0 < term_start <= self.commit
             and self.membership_index <= self.commit
             and self.log.last_term == self.term
+            # Nothing is under way that only this core can handle.
             and not self._has_work
             and not self._unsettled
             and self._doubt is None
@@ -761,9 +805,11 @@ class Raft:
             and not self._undurable_chunk_bytes
             and self._repair is None
             and self._observer is None
+            # The term and the vote are durable.
             and not self._hard_state_changed()
             and self._durable_hard_state.term == self.term
             and self.voted_for == self.id
+            # The journal and logic have been given all that they can have.
             and self._submitted_last == self.log.last
             and self._applying == min(self.commit, self._durable_last)
             and len(self._unapplied) == self.log.last - self._applied
@@ -789,7 +835,7 @@ class Raft:
             and not self._hard_state_changed()
             and self._submitted_last == self.log.last
             and self._applying == min(self.commit, self._durable_last)
-            and all(self._acknowledges(message) for _, message in self._send_waiting)
+            and all(self._is_plain_acknowledgement(message) for _, message in self._send_waiting)
         )
 
     @property
@@ -797,7 +843,7 @@ class Raft:
         """The number of ticks without its leader after which this replica campaigns."""
         return self._election_timeout
 
-    def _acknowledges(self, message: Message) -> bool:
+    def _is_plain_acknowledgement(self, message: Message) -> bool:
         """Return whether `message` is a plain acknowledgement to this term's leader."""
         return (
             isinstance(message, AppendEntriesReply)
@@ -806,7 +852,9 @@ class Raft:
             and not message.repairing
         )
 
-    def _is_steady(self, progress: Progress) -> bool:
+    def _is_peer_steady(self, progress: Progress) -> bool:
+        """Return whether the fast path can serve this peer: it has been sent the whole log, or
+        nothing may be sent to it for now."""
         if progress.outgoing is not None or progress.repairing:
             return False
         return progress.keeps_up(self.log.last) or not progress.may_send(
@@ -816,7 +864,7 @@ class Raft:
     def export_state(self) -> FastPathState:
         """The state from which a fast-path run starts (bulk_steps.py)."""
         return FastPathState(
-            None,
+            None,  # No entries have been appended yet, packed or otherwise.
             (),
             self._sequence,
             self._submitted_hard_state.commit,
@@ -849,10 +897,14 @@ class Raft:
     def import_state(self, done: FastPathState) -> None:
         """Adopt the state in which the shell's fast-path run ended; see bulk_steps.py.
 
-        This is equivalent to taking the steps one by one. Appending to the log and to the unapplied
-        queue commutes with removing from their fronts. Only the last of several acknowledgements
-        matters, whenever it is made. Which bodies are evicted depends only on the log's size, and
-        its non-durable part stays below the limit.
+        This is equivalent to taking the steps one by one, although their order is lost:
+
+        - Entries join the log and the unapplied queue at the end, and leave at the front. So it
+          makes no difference that all of them are added here before any is removed.
+        - Each report of a durable or an applied index supersedes the earlier ones, so only the last
+          report matters.
+        - Which bodies are evicted from memory depends only on the log's size, since the entries
+          that are not durable, and so cannot be evicted, stay below the limit.
         """
         assert self.is_steady or self.follows_steadily
         term, vote = self.term, self.voted_for
@@ -899,7 +951,7 @@ class Raft:
         is_leader = self.role is LEADER
         if is_leader and self._unsettled:
             self._settle_membership()
-            is_leader = self.role is LEADER
+            is_leader = self.role is LEADER  # A leader that was removed has now stepped down.
         # Evict first: the bodies left in memory decide what is sent below, and on which flow.
         if self.log.recent_bytes > self.config.recent_bytes_max:
             self.log.drop_bodies_over(self.config.recent_bytes_max, self._durable_last + 1)
@@ -917,7 +969,7 @@ class Raft:
         status = (self.role, self.term, self.leader_id)
         role_changed = status != self._reported
         term_to_start = is_leader and not self._term_start_index
-        self._has_work = term_to_start
+        self._has_work = term_to_start  # Keep asking until the shell has called start_term().
         restore, repaired = self._restore, self._repaired
         membership_changed = self.membership is not self._reported_membership
         if not (
@@ -1041,6 +1093,7 @@ class Raft:
     # Sending. A message's term, and anything it promises, must be durable before it leaves (I4).
 
     def _hard_state_changed(self) -> bool:
+        """Return whether the term or the vote has changed since it was last submitted."""
         submitted = self._submitted_hard_state
         return submitted.term != self.term or submitted.voted_for != self.voted_for
 
@@ -1053,7 +1106,7 @@ class Raft:
         if not promises and self._durable_hard_state.term == self.term:
             self._send_now.append(message)
             return
-        unwritten = (
+        has_unsubmitted = (
             self._hard_state_changed()
             or self._truncate_from is not None
             or self._submitted_last < self.log.last
@@ -1062,7 +1115,8 @@ class Raft:
             or bool(self._chunks)
         )
         # If something is not yet submitted, the message waits for the next write, which covers it.
-        self._send_waiting.append((self._sequence + unwritten, message))
+        awaited_sequence = self._sequence + 1 if has_unsubmitted else self._sequence
+        self._send_waiting.append((awaited_sequence, message))
 
     def _is_still_valid(self, message: Message) -> bool:
         """Is a message that waited for the disk still true and useful?
@@ -1084,7 +1138,8 @@ class Raft:
                 # Thesis §4.2.3: a replica that hears from a leader ignores requests for votes.
                 return False
             case RequestVote(pre_vote=True) | RequestVoteReply(pre_vote=True, granted=True):
-                # No replica is in the term that a pre-vote asks about.
+                # A pre-vote only asks about a future term. Nobody is in that term yet, so handle
+                # the message without adopting it.
                 return True
             case AppendEntries() | Heartbeat() | InstallSnapshot():
                 self._become_follower(message.term, message.source)
@@ -1104,6 +1159,7 @@ class Raft:
                     RequestVoteReply(self.id, message.source, self.term, False, message.pre_vote)
                 )
             case AppendEntries() | Heartbeat():
+                # The index 0 tells the sender that this refusal is not about the log.
                 self._send(AppendEntriesReply(self.id, message.source, self.term, False, 0))
             case InstallSnapshot():
                 self._reply_install(message.source, message.last_index, 0, refused=True)
@@ -1188,7 +1244,11 @@ class Raft:
         granting = {peer for peer, vote in self._votes.items() if vote}
         # With an empty log, a majority is not enough: every initial member must grant its pre-vote.
         bootstrapping = self.role is PRE_CANDIDATE and not self.log.last
-        if granting >= self.membership.electors if bootstrapping else won(self._quorum, granting):
+        if bootstrapping:
+            has_won = granting >= self.membership.electors
+        else:
+            has_won = won(self._quorum, granting)
+        if has_won:
             if self.role is PRE_CANDIDATE:
                 self._campaign()
             else:
@@ -1225,6 +1285,8 @@ class Raft:
     # Votes.
 
     def _on_request_vote(self, message: RequestVote) -> None:
+        """Grant or refuse a vote or a pre-vote (§5.2, §5.4.1). A pre-vote promises nothing, so its
+        reply waits for no write of a vote."""
         if message.pre_vote:
             # A campaign in a term that is not higher would be refused.
             may_vote = message.term > self.term
@@ -1236,6 +1298,7 @@ class Raft:
         may_vote = may_vote and (self._doubt is None or self._doubt.allows(message))
         may_vote = may_vote and not (self._objects_to_founding() and message.last_index == 0)
         granted = may_vote and self.log.is_up_to_date(message.last_index, message.last_term)
+        # A granted pre-vote names the term that it is for, which this replica has not entered.
         reply_term = message.term if granted else self.term
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
         if granted and message.pre_vote:
@@ -1276,10 +1339,13 @@ class Raft:
     def _gives_way_to(self, candidate: int) -> bool:
         """Return whether this replica abandons its own pre-vote in favor of `candidate`.
 
-        Two pre-votes can cross after a leader's link has closed, on long links and on busy
-        machines.
+        Two replicas may ask for pre-votes at the same time: when both have seen the leader's
+        connection close, on slow networks and on busy machines. If both went on, they would split
+        the vote, so the one with the higher id gives way.
         """
         if self._quick_rounds:
+            # This replica suspects its leader. If it is still a follower, its turn to campaign has
+            # not come, and it gives that turn up for any candidate.
             return self.role is FOLLOWER or candidate < self.id
         if not self.log.last and not self.config.round_trip_ticks:
             return False  # No client waits for a new cluster, and nearby founders rarely collide.
@@ -1353,6 +1419,8 @@ class Raft:
         self._election_elapsed = self._quick_rounds = 0
 
     def _on_append_entries(self, message: AppendEntries) -> None:
+        """Append the leader's entries if this log has the entry that precedes them (§5.3).
+        Otherwise refuse, with a hint at the last index at which the logs may agree."""
         self._follow(message)
         self._check_committed(message)
         self._catching_up = message.bulk
@@ -1364,7 +1432,7 @@ class Raft:
             hint = self.log.last_index_of_term_at_most(message.prev_term, message.prev_index)
             self._reply_append(message, success=False, index=message.prev_index, hint=hint)
             return
-        if self._undurable_bytes_full():
+        if self._is_full_after_eviction():
             return  # Memory is limited (I10). The leader sends the entries again after a heartbeat.
         if message.entries and not message.commit and self._may_bootstrap:
             # This leader has committed nothing, so the bootstrap may still fail. Its voters can
@@ -1399,11 +1467,11 @@ class Raft:
                     f"committed entry {index} of term {local_term} with one of term {term}."
                 )
 
-    def _undurable_bytes_full(self) -> bool:
+    def _is_full_after_eviction(self) -> bool:
         """Return whether the entries that wait for the disk exceed the memory limit by themselves.
         To find out, this evicts the bodies of durable entries."""
-        first = max(self._durable_last + 1, self.log.recent_first)
-        if first > self.log.last or self.log.recent_bytes <= self.config.recent_bytes_max:
+        first_undurable = max(self._durable_last + 1, self.log.recent_first)
+        if first_undurable > self.log.last or self.log.recent_bytes <= self.config.recent_bytes_max:
             return False
         self.log.drop_bodies_over(self.config.recent_bytes_max, self._durable_last + 1)
         return self.log.recent_bytes > self.config.recent_bytes_max
@@ -1414,6 +1482,8 @@ class Raft:
         Entries that do not conflict must stay, even those after the end of this message: it may be
         a delayed one, and they may already have been acknowledged.
         """
+        # First check that the indexes have no gap, and that the terms never decrease. The term
+        # before an empty log is 0, but no entry may have that term.
         index, term = message.prev_index, max(message.prev_term, 1)
         for entry in message.entries:
             if entry.index != index + 1 or not term <= entry.term <= message.term:
@@ -1432,6 +1502,7 @@ class Raft:
             return
 
     def _truncate(self, first: int) -> None:
+        """Remove the entries from `first` on, from the log and from all that keeps track of it."""
         assert first > self.commit, (first, self.commit)
         self.log.truncate(first)
         if first <= self._submitted_last:
@@ -1443,7 +1514,8 @@ class Raft:
         for write in self._writes:
             write.last = min(write.last, first - 1)
         while self._unapplied and self._unapplied[-1][0] >= first:
-            self._unapplied_bytes -= self._unapplied.pop()[1]
+            _, body_bytes = self._unapplied.pop()
+            self._unapplied_bytes -= body_bytes
         if self._observer is not None:
             self._observe(EventKind.TRUNCATE, first=first)
         if self.membership_index >= first:
@@ -1453,6 +1525,7 @@ class Raft:
             self._adopt_membership()
 
     def _append(self, entries: tuple[Entry, ...]) -> None:
+        """Add entries to the log, on a leader or a follower, and adopt any new configuration."""
         self._has_work = True
         self.log.append(entries)
         for entry in entries:
@@ -1468,7 +1541,9 @@ class Raft:
     def _reply_append(
         self, message: AppendEntries, *, success: bool, index: int, hint: int = 0
     ) -> None:
-        hint_term = 0 if success else self.log.term_at(hint) or 0
+        """Answer the leader. `index` is the last index that is acknowledged, or in a refusal the
+        `prev_index` that this log does not match."""
+        hint_term = 0 if success else (self.log.term_at(hint) or 0)
         repairing = self._repair is not None
         reply = AppendEntriesReply(
             self.id, message.source, self.term, success, index, hint, hint_term, repairing
@@ -1484,6 +1559,8 @@ class Raft:
         return self._persisted < self._damage_sequence
 
     def _on_heartbeat(self, message: Heartbeat) -> None:
+        """Take the leader's commit index, and confirm its round. A heartbeat may also reveal that
+        this replica has lost entries, which starts a repair (repair.py)."""
         self._follow(message)
         last = self.log.last
         if self._repair is None and message.commit > last:
@@ -1504,7 +1581,8 @@ class Raft:
         elif self._repair is None or not self._repair.compared:
             # The leader relies on entries that this replica acknowledged, and may have lost since.
             # The surviving log may end in entries that the lost ones had overwritten, and only an
-            # AppendEntries can show which of them match the leader's.
+            # AppendEntries can show which of them match the leader's. To get one, refuse as if the
+            # leader had named the index after this log's end, and set `repairing`.
             reply = AppendEntriesReply(
                 self.id, message.source, self.term, False, last + 1, last, last_term, True
             )
@@ -1539,23 +1617,25 @@ class Raft:
         self._repair = None
         self._repaired = True
         self._adopt_membership()
+        # An acknowledgement without `repairing` tells the leader to count this replica again.
         if self.leader_id and self.log.term_at(durable) == self.term:
             reply = AppendEntriesReply(self.id, self.leader_id, self.term, True, durable)
             self._send(reply, promises=True)
 
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
+        """Take a chunk of the leader's snapshot, and reply how many bytes have arrived (§7). A
+        message without a chunk is a probe, which only asks for that number."""
         self._follow(message)
-        source, snapshot = (
-            message.source,
-            Stored(message.last_index, message.last_term, message.size),
-        )
+        source = message.source
+        snapshot = Stored(message.last_index, message.last_term, message.size)
         if snapshot.index <= self.commit:
             self._reply_install(source, snapshot.index, snapshot.size, done=True)
             return
         incoming = self._incoming
         if incoming is None or (incoming.source, incoming.snapshot) != (source, snapshot):
-            older = incoming is not None and incoming.leader_term == message.term
-            if older and incoming is not None and snapshot.index < incoming.snapshot.index:
+            # This is not the transfer that is under way, if there is any.
+            is_same_leader = incoming is not None and incoming.leader_term == message.term
+            if is_same_leader and incoming is not None and snapshot.index < incoming.snapshot.index:
                 return  # Stale: this leader has moved on to a newer snapshot.
             self._incoming = incoming = Incoming(source, snapshot, message.term)
         incoming.leader_term = message.term
@@ -1578,9 +1658,9 @@ class Raft:
         ):
             self._reply_install(message.source, snapshot.index, 0, refused=True)
             return False
-        waiting = self._undurable_chunk_bytes
-        room = max(self.config.chunks_in_flight_bytes_max, self.config.chunks_undurable_bytes_max)
-        if waiting and waiting + len(chunk) > room:
+        waiting_bytes = self._undurable_chunk_bytes
+        limit = max(self.config.chunks_in_flight_bytes_max, self.config.chunks_undurable_bytes_max)
+        if waiting_bytes and waiting_bytes + len(chunk) > limit:
             return False  # Memory is limited (I10). The leader probes again after a heartbeat.
         self._undurable_chunk_bytes += len(chunk)
         incoming.received = end
@@ -1601,9 +1681,9 @@ class Raft:
         """Restart the log after the snapshot. With `keep_suffix`, later entries are kept."""
         index = received.index
         later = [
-            configuration
-            for configuration in self._configurations
-            if configuration[0] > index and keep_suffix
+            (entry_index, membership)
+            for entry_index, membership in self._configurations
+            if keep_suffix and entry_index > index
         ]
         self._configurations = [(index, received.membership), *later]
         if keep_suffix:
@@ -1611,7 +1691,8 @@ class Raft:
             self._submitted_last = max(self._submitted_last, index)
             self._durable_last = max(self._durable_last, index)
             while self._unapplied and self._unapplied[0][0] <= index:
-                self._unapplied_bytes -= self._unapplied.popleft()[1]
+                _, body_bytes = self._unapplied.popleft()
+                self._unapplied_bytes -= body_bytes
         else:
             self.log.restart(index, received.term, received.time_ns)
             self._submitted_last = self._durable_last = index
@@ -1622,8 +1703,8 @@ class Raft:
             self._unapplied.clear()
             self._unapplied_bytes = 0
         # If an earlier restart is still to be written and discards the suffix, this one must too.
-        earlier = self._restart is None or self._restart.keep_suffix
-        self._restart = Restart(index, received.term, keep_suffix and earlier)
+        was_suffix_kept = self._restart is None or self._restart.keep_suffix
+        self._restart = Restart(index, received.term, keep_suffix and was_suffix_kept)
         self._adopt_membership()
 
     # The membership.
@@ -1654,10 +1735,13 @@ class Raft:
         yet?
 
         Thesis §4.2.2: a removed server "might still be needed to make progress". It may be the only
-        one that has C_new, and then no other can be elected.
+        one that has the new configuration (the paper's C_new), and then no other can be elected.
         """
-        if self._is_elector or self._repair is not None:
-            return self._is_elector or self._may_bootstrap
+        if self._is_elector:
+            return True
+        if self._repair is not None:
+            return self._may_bootstrap
+        # This replica is no elector now. `_configurations[-2]` is the configuration before.
         undecided = self.membership_index > self.commit and len(self._configurations) > 1
         return undecided and self.id in self._configurations[-2][1].electors
 
@@ -1695,7 +1779,11 @@ class Raft:
         return self._append_own(CONFIGURATION, membership.encode(), self.log.last_time_ns)
 
     def _settle_membership(self) -> None:
-        """Take the next step of a membership change, once its configuration is committed (§6)."""
+        """Take the next step of a membership change, once its configuration is committed (§6).
+
+        The step is to leave a joint configuration, to step down if this leader was removed, or to
+        promote the *joining* learners that have caught up to voters.
+        """
         membership = self.membership
         started = self._term_start_index
         if not started or self.commit < max(started, self.membership_index):
@@ -1738,6 +1826,8 @@ class Raft:
     # The leader.
 
     def _tick_leader(self) -> None:
+        """Check once in each election timeout that a quorum has replied, and send the heartbeats
+        that are due. A transfer of leadership that has taken a whole timeout is abandoned."""
         self._heartbeat_elapsed += 1
         self._election_elapsed += 1
         if self._election_elapsed >= self.config.election_ticks:
@@ -1770,8 +1860,10 @@ class Raft:
         has written.
         """
         if self._durable_last >= self._awaited:
+            # The disk has kept up. Set it the next target, and start counting again.
             matches = (progress.match for progress in self._peers.values())
-            self._awaited, self._awaited_ticks = max([self.commit, *matches]), 0
+            self._awaited = max([self.commit, *matches])
+            self._awaited_ticks = 0
             return
         self._awaited_ticks += 1
         if self._awaited_ticks < OWN_DISK_TIMEOUTS * self.config.election_ticks:
@@ -1786,6 +1878,8 @@ class Raft:
 
     def _broadcast_heartbeat(self) -> None:
         for peer, progress in self._peers.items():
+            # A heartbeat does not compare logs, so it may commit only what the peer is known to
+            # have.
             commit = min(self.commit, progress.match)
             self._send(Heartbeat(self.id, peer, self.term, commit, self._round))
 
@@ -1856,6 +1950,7 @@ class Raft:
             self._send_entries(peer, progress, entries)
 
     def _send_entries(self, peer: int, progress: Progress, entries: tuple[Entry, ...]) -> None:
+        """Send entries that begin at `progress.next`. Without any, the message is a probe."""
         previous = progress.next - 1
         previous_term = self.log.term_at(previous)
         assert previous_term is not None, previous
@@ -1899,6 +1994,7 @@ class Raft:
         )
 
     def _on_append_entries_reply(self, message: AppendEntriesReply) -> None:
+        """Record what the peer has acknowledged, or after a refusal go back to earlier entries."""
         progress = self._peers.get(message.source)
         if progress is None:
             return
@@ -1923,12 +2019,16 @@ class Raft:
         retry = self.log.last_index_of_term_at_most(message.hint_term, message.hint_index)
         retry = min(retry, message.hint_index)
         if message.repairing or progress.probes_match(message.index):
-            # The peer's log may end in entries that its lost ones had overwritten. `retry` never
-            # goes back past the start of this log, where the peer's entry may differ.
+            # The peer has lost entries that it had acknowledged, so `match` has to go down. Its log
+            # may now end in entries that the lost ones had overwritten, so only those up to `retry`
+            # may match. But `retry` never goes back past the start of this log, and may be the very
+            # index that the peer has refused. So go at least one entry below that index.
             progress.lost_down_to(min(retry, message.index - 1))
         progress.refused(message.index, retry)
 
     def _on_heartbeat_reply(self, message: HeartbeatReply) -> None:
+        """Record the round that the peer has confirmed, and recover from lost messages: the peer
+        can evidently be reached, so what it has not answered may never have arrived."""
         progress = self._peers.get(message.source)
         if progress is None:
             return
@@ -1939,14 +2039,16 @@ class Raft:
         progress.round = max(progress.round, message.round)
         if progress.state is ProgressState.SNAPSHOT:
             if progress.outgoing is None:
+                # The peer needs a snapshot, and this leader had none to send. It may have one now.
                 self._ask_for_snapshot(message.source)
                 progress.needs_snapshot(self._stored)
             return
         # `is_waiting`: all entries have been sent, or the peer is on the bulk flow. No new entry
         # may then follow soon to reveal a lost message.
         is_waiting = progress.next > self.log.last or progress.bulk
+        has_unacknowledged = progress.match < progress.next - 1
         if (
-            (progress.match < progress.next - 1 or progress.repairing)
+            (has_unacknowledged or progress.repairing)
             and is_waiting
             and progress.next >= self.log.first
             and progress.may_send(
@@ -1957,13 +2059,14 @@ class Raft:
             # learn where this log ends (repair.py).
             self._send_entries(message.source, progress, ())
             if progress.repairing:
-                self._append_for(progress)
+                self._append_for_repair(progress)
 
-    def _append_for(self, progress: Progress) -> None:
+    def _append_for_repair(self, progress: Progress) -> None:
         """In an idle cluster, append an entry for a wiped peer that has caught up.
 
         The peer needs an entry newer than its loss (repair.py). Repeating the current configuration
-        is a no-op.
+        gives it one, and changes nothing else. The peer recognizes an entry as newer only if it was
+        told before where the log ended, which `told_end` records.
         """
         end = self.log.last
         is_idle = progress.match == end == min(self.commit, self._durable_last)
@@ -1973,6 +2076,8 @@ class Raft:
         progress.told_end = end
 
     def _on_install_snapshot_reply(self, message: InstallSnapshotReply) -> None:
+        """Record how far the peer has got with the snapshot. A finished snapshot acknowledges all
+        entries up to its index."""
         progress = self._peers.get(message.source)
         if progress is None:
             return

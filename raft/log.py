@@ -10,13 +10,17 @@ the body is in memory; indexes have no gaps; terms never decrease. The bodies in
 of the log. core.py tracks what is durable, committed and applied; the shell, which is the program
 around the core, owns the disk.
 
-Entries replicated on the shell's fast path are appended in packed form (bulk_steps.py). Most are
-never read again, so a pack is unpacked only on demand, and is evicted as a unit.
+The shell has a fast path that replicates entries without calling the core (bulk_steps.py). It then
+appends many at once as a *pack*, which keeps them in the shell's own encoding. Most are never read
+again, so a pack is unpacked only on demand, and is evicted as a unit.
+
+Section numbers are those of the Raft paper, extended version.
 """
 
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from itertools import pairwise
 
 from attrs import frozen
 
@@ -63,13 +67,13 @@ class Log:
         # Two parallel lists: the term `_terms[n]` begins at the index `_starts[n]`.
         self._starts = [start for start, _ in boundaries]
         self._terms = [term for _, term in boundaries]
-        ordered = all(a < b for a, b in zip(self._starts, self._starts[1:], strict=False))
-        increasing = all(a < b for a, b in zip(self._terms, self._terms[1:], strict=False))
+        starts_rise = all(earlier < later for earlier, later in pairwise(self._starts))
+        terms_rise = all(earlier < later for earlier, later in pairwise(self._terms))
         # The table must give every entry a term, and list no term that begins after the last entry.
         covered = not self._starts or self._starts[-1] <= last
         if last >= first:
             covered = bool(self._starts) and self._starts[0] <= first and covered
-        if not (ordered and increasing and covered and self.last_term == last_term):
+        if not (starts_rise and terms_rise and covered and self.last_term == last_term):
             raise StateLost(
                 f"The recovered log {first}…{last} (last term {last_term}) contradicts "
                 f"its table of terms {list(boundaries)}."

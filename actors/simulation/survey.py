@@ -5,6 +5,11 @@ path to a value, in which "[]" stands for the items of a collection. The search 
 only by their facts. The coarse facts, such as a number's sign, are an actor's *outline*, and the
 set of them is its *kind*. Finer facts, such as a list's length, are its *details*.
 
+`Surveyor.describe` walks through an actor's fields with `_visit`, which notes each scalar and each
+collection. It relies on `Code`, an analysis of the app's handlers (app_code.py), to leave out
+differences that cannot matter: `Code` knows which constants the handlers mention, which fields
+they read, and what they compare each field with.
+
 Nothing here depends on the hash seed.
 """
 
@@ -61,11 +66,13 @@ class Description:
     sizes: dict[str, Any]
     """The numbers and lengths that the code compares, by the name of their field."""
     promises: dict[str, float]
-    """A cache of the promise that guidance.py has computed for each command to this actor."""
+    """A cache of each command's *promise* for this actor: how likely guidance.py thinks it is to
+    reveal something new."""
     repeats: dict[tuple[str, Kind], float]
     """How often each command has been sent to the actor, by the kind that it had then."""
     kind: Kind = frozenset()
     facts: tuple[str, ...] = ()
+    """The outline and the details together."""
     content: Hashable = None
     """A value that is equal for actors with the same fields, timers and effects."""
     pending: Sequence[str] = ()
@@ -87,9 +94,11 @@ class Surveyor:
     def __init__(self, code: Code) -> None:
         self.code = code
         self._known: dict[Hashable, Description] = {}
+        """The cached descriptions, by the actor's content."""
         self._words = frozenset(code.constants[str])
         self._durations = code.constants[timedelta]
         self._comparisons = code.comparisons()
+        """For each field, the other names and the integers that the code may compare it with."""
         self._fields: dict[type, list[str]] = {}
         self._kinds: dict[Kind, Kind] = {}
         """The interned kinds: one object for each, so that comparing two is quick."""
@@ -112,31 +121,36 @@ class Surveyor:
         return Description(*shared, {}, {}, known.kind, known.facts, content, pending)
 
     def _describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
-        self._now, described = now, Description({}, {}, {}, {}, {}, {}, {})
+        self._now = now
+        described = Description({}, {}, {}, {}, {}, {}, {})
+        # That a timer or an effect is pending is a coarse fact. Whether there is one or several is
+        # a detail.
         for name in dict.fromkeys(pending):
             count = min(pending.count(name), 2)
-            described.outline[name] = described.details[f"{name}: {count}"] = None
+            described.outline[name] = None
+            described.details[f"{name}: {count}"] = None
         self._visit(actor, "", described, described.outline, DEPTH_MAX)
         kind = frozenset((type(actor).__qualname__, *described.outline))
         described.kind = self._kinds.setdefault(kind, kind)
         described.facts = (*described.outline, *described.details)
         return described
 
-    def compare(self, sizes: Mapping[str, Any], others: Mapping[str, Any]) -> list[str]:
+    def compare(self, sizes: Mapping[str, Any], other_sizes: Mapping[str, Any]) -> list[str]:
         """Return facts about how the numbers of two actors compare, or those of an argument and an
         actor. Only pairs of names that the code compares are considered."""
         return [
-            f"{name} {_distance(size, others[other], other)}"
+            f"{name} {_distance(size, other_sizes[operand], operand)}"
             for name, size in sizes.items()
-            for other in self._comparisons.get(name, ())
-            if isinstance(other, str) and others.get(other) and _size_of(size)
+            for operand in self._comparisons.get(name, ())
+            if isinstance(operand, str) and other_sizes.get(operand) and _size_of(size)
         ]
 
     def _visit(
         self, value: Any, path: str, into: Description, outline: dict[str, None], depth: int
     ) -> None:
         """Add the values and the facts of `value`, which lies at `path`, to a description. Coarse
-        facts go to `outline`, which may be that of an enclosing item."""
+        facts go to `outline`, which may be that of an enclosing item. `depth` is how many more
+        levels of collections and records may be entered."""
         cls: type = value.__class__
         if cls in SCALARS:
             if cls is Decimal and not value.is_finite():
@@ -165,13 +179,20 @@ class Surveyor:
                 if name in self._comparisons and (size := _size_of(item)) is not None:
                     sizes[name] = size
             into.sizes |= sizes
-            # Note how each field compares with the constants and the sibling fields that the code
-            # compares it with. Being exactly at a limit is a coarse fact.
-            for name, size in sizes.items():
-                for other in self._comparisons[name]:
-                    if (limit := other if type(other) is int else sizes.get(str(other))) and size:
-                        facts = outline if size == limit else into.details
-                        facts[f"{path}.{name} {_distance(size, limit, other)}"] = None
+            self._note_comparisons(sizes, path, into, outline)
+
+    def _note_comparisons(
+        self, sizes: dict[str, Any], path: str, into: Description, outline: dict[str, None]
+    ) -> None:
+        """Note how the fields of one record compare with the constants and the sibling fields that
+        the code compares them with. Being exactly at a limit is a coarse fact. Zeros are skipped,
+        since the outline already says that a number is zero or a collection is empty."""
+        for name, size in sizes.items():
+            for operand in self._comparisons[name]:
+                limit = operand if type(operand) is int else sizes.get(str(operand))
+                if limit and size:
+                    facts = outline if size == limit else into.details
+                    facts[f"{path}.{name} {_distance(size, limit, operand)}"] = None
 
     def _visit_items(
         self, items: Any, path: str, into: Description, outline: dict[str, None], depth: int
@@ -182,21 +203,22 @@ class Surveyor:
         # Only a set has `isdisjoint`. It is sorted, since its order depends on the hash seed.
         ordered = sorted(items, key=encode_unfolded) if hasattr(items, "isdisjoint") else items
         for item in islice(ordered, max(0, len(items) - ITEMS_MAX), None):
-            own: dict[str, None] = {}
-            self._visit(item, f"{path}[]", into, own, depth)
+            item_outline: dict[str, None] = {}
+            self._visit(item, f"{path}[]", into, item_outline, depth)
+            item_id: Any = item
             if is_mapping:
-                self._visit(items[item], f"{path}[].value", into, own, depth)
+                self._visit(items[item], f"{path}[].value", into, item_outline, depth)
             elif names := self._fields_of(item.__class__):
-                item = getattr(item, names[0], None)
-            outline.update(own)
-            if item.__class__ in ID_TYPES and item in into.roles:
-                into.roles[item].update(own)
+                item_id = getattr(item, names[0], None)
+            outline.update(item_outline)
+            if item_id.__class__ in ID_TYPES and item_id in into.roles:
+                into.roles[item_id].update(item_outline)
 
     def _visit_moment(
         self, moment: date, path: str, into: Description, outline: dict[str, None]
     ) -> None:
-        """Note whether a date lies in the future, and how many of the code's durations it is
-        away."""
+        """Note whether a date lies in the future, and how far it is from now. The distance is given
+        as the number of the code's constant durations that are no longer than it."""
         now: Any = self._now.date()
         if isinstance(moment, datetime):
             moment, now = as_moment(moment), self._now
@@ -221,7 +243,7 @@ class Surveyor:
 
     def _fields_of(self, cls: type) -> list[str]:
         if cls not in self._fields:
-            self._fields[cls] = [each.name for each in fields_of(cls)] if is_record(cls) else []
+            self._fields[cls] = [field.name for field in fields_of(cls)] if is_record(cls) else []
         return self._fields[cls]
 
 
@@ -235,11 +257,16 @@ def _size_of(value: Any) -> Any:
     return len(value) if hasattr(value, "__len__") and type(value) is not str else None
 
 
-def _distance(size: Any, limit: Any, other: str | int) -> str:
+def _distance(size: Any, limit: Any, operand: str | int) -> str:
     """Describe how `size` compares with `limit`, and how far below the limit it is if that is
-    close. `other` is the limit as the code writes it: a name or a constant."""
+    close. `operand` is the limit as the code writes it: a name or a constant."""
     if type(size) is int and type(limit) is int:
-        reach = DISTANCE_MAX if type(other) is int and limit <= DISTANCE_MAX else 1
-        if -reach <= size - limit <= 0:
-            return f"is {limit - size} short of {other}"
-    return f"{'>' if size > limit else '<' if size < limit else '=='} {other}"
+        is_small_constant = type(operand) is int and limit <= DISTANCE_MAX
+        shortfall_max = DISTANCE_MAX if is_small_constant else 1
+        if 0 <= limit - size <= shortfall_max:
+            return f"is {limit - size} short of {operand}"
+    if size > limit:
+        return f"> {operand}"
+    if size < limit:
+        return f"< {operand}"
+    return f"== {operand}"

@@ -5,6 +5,17 @@ Hypothesis takes longer to draw a message than the machine takes to run fifty. S
 strategy is drawn from once, into a *pool* of values, and histories combine the pools' values with a
 seeded generator. Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever
 modules happen to be imported, so a test would get different histories alone and in a suite.
+
+The methods of `Values` fall into three groups:
+
+- `message` draws a new message from the pools.
+- `simpler`, `other_choices`, `with_an_item_twice`, `replace_ids` and `replace` make variants of an
+  existing message or value.
+- `pool` and `_strategy` build the pool of a type. `LEAVES` has the strategies of the scalars.
+
+A *hint* is a type annotation, and its *notes* are the metadata of an `Annotated`. A *record* is an
+instance of a class with declared fields. The user may give a strategy for any type, which then
+replaces the one that this file would build.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -102,6 +113,7 @@ class Values:
             fields = self._fields_of(cls).items()
             with suppress(ValueError, TypeError):  # A validator refuses this combination.
                 return cls(**{name: rng.choice(self.pool(hint)) for name, hint in fields})
+        # Fall back on the pool of whole messages, all of which are valid.
         return rng.choice(self.pool(cls))
 
     def simpler(self, message: Any) -> Iterator[Any]:
@@ -116,8 +128,9 @@ class Values:
                         yield attrs.evolve(message, **{name: value})
 
     def other_choices(self, message: Any, words: Sequence[str]) -> Iterator[Any]:
-        """Yield messages that differ from this one in a field that may hold a role: an enum, a
-        Literal, a bool, a string, or a collection of these. A string becomes each of `words`."""
+        """Yield messages that differ from this one in a field that may hold a user's role, such as
+        "admin": an enum, a Literal, a bool, a string, or a collection of these. A string becomes
+        each of `words`."""
 
         def choices(hint: Any) -> list[Any]:
             origin, arguments = get_origin(hint), get_args(hint)
@@ -128,16 +141,17 @@ class Values:
             if origin is Annotated:
                 return choices(arguments[0])
             if origin in (Union, UnionType):
-                return [choice for part in arguments for choice in choices(part)]
+                return [choice for member in arguments for choice in choices(member)]
             if origin in (list, set, frozenset):
                 return [cast(Any, origin)([choice]) for choice in choices(arguments[0])]
             if isinstance(hint, EnumType):
                 return list(hint)
             return {bool: [False, True], str: list(words)}.get(hint, [])
 
-        return self._with_one_field(
-            message, lambda hint, value: [each for each in choices(hint) if each != value]
-        )
+        def different_choices(hint: Any, value: Any) -> list[Any]:
+            return [choice for choice in choices(hint) if choice != value]
+
+        return self._with_one_field(message, different_choices)
 
     def with_an_item_twice(self, message: Any) -> Iterator[Any]:
         """Yield copies of a message in which one list has its first item again at its end."""
@@ -151,34 +165,41 @@ class Values:
         return self._with_one_field(message, longer)
 
     def _with_one_field(
-        self, record: Any, others: Callable[[Any, Any], list[Any]]
+        self, record: Any, alternatives: Callable[[Any, Any], list[Any]]
     ) -> Iterator[Any]:
         """Yield copies of a record in which one field, possibly of a nested record, has another
-        value. `others` takes a field's type and value, and returns the values to try. Values from
-        the user's strategies are never changed."""
+        value. `alternatives` takes a field's type and value, and returns the values to try. Values
+        from the user's strategies are never changed."""
         cls: Any = record.__class__
-        if cls in self._strategies or not is_record(cls) or getattr(cls, "__parameters__", ()):
+        if cls in self._strategies or not is_record(cls):
             return
+        if getattr(cls, "__parameters__", ()):
+            return  # The class is generic, so the types of its fields are not known here.
         fields = {name: getattr(record, name) for name in self._fields_of(cls)}
         for name, hint in self._fields_of(cls).items():
             if hint in self._strategies:
                 continue
-            for other in (*others(hint, fields[name]), *self._with_one_field(fields[name], others)):
-                if _is_valid(built := _built(cls, fields | {name: other})):
+            replacements = [*alternatives(hint, fields[name])]
+            replacements += self._with_one_field(fields[name], alternatives)
+            for replacement in replacements:
+                built = _built(cls, fields | {name: replacement})
+                if _is_valid(built):
                     yield built
 
     def replace_ids(self, hint: Any, value: Any, replace: Callable[[Key], Key]) -> Any:
         """Copy a value, with `replace` applied to each scalar that may be an id."""
-        return self.replace(
-            hint, value, lambda one, _name, _notes: replace(one) if type(one) in KEYS else one
-        )
+
+        def replace_if_id(scalar: Any, _name: str, _notes: Sequence[Any]) -> Any:
+            return replace(scalar) if type(scalar) in KEYS else scalar
+
+        return self.replace(hint, value, replace_if_id)
 
     def replace(
         self, hint: Any, value: Any, replace: Replace, name: str = "", notes: Sequence[Any] = ()
     ) -> Any:
         """Copy a value of the type `hint`, with `replace` applied to each scalar. Values from the
         user's strategies stay as they are, and so does a record whose validator refuses the
-        change."""
+        change. `name` and `notes` describe the field that holds the value, for `replace`."""
         cls: Any = value.__class__
         if hint in self._strategies or cls in self._strategies:
             return value
@@ -187,27 +208,31 @@ class Values:
         origin, arguments = get_origin(hint), get_args(hint)
         if origin is Annotated:
             return self.replace(arguments[0], value, replace, name, (*notes, *arguments[1:]))
-        inside = partial(self.replace, replace=replace, name=name, notes=notes)
+        # The items of a collection are in the same field, so they keep its name and its notes.
+        replace_within = partial(self.replace, replace=replace, name=name, notes=notes)
         if origin in (Union, UnionType):
-            return inside(next((part for part in arguments if _class_of(part) is cls), None), value)
+            matching = (member for member in arguments if _class_of(member) is cls)
+            return replace_within(next(matching, None), value)
         if origin in (list, set, frozenset) or (origin is tuple and Ellipsis in arguments):
+            # A set is sorted, since its own order depends on the hash seed.
             items = value if origin in (list, tuple) else sorted(value, key=_complexity)
-            return cls(inside(arguments[0], item) for item in items)
+            return cls(replace_within(arguments[0], item) for item in items)
         if origin is tuple:
-            return tuple(map(inside, arguments, value))
+            return tuple(map(replace_within, arguments, value))
         if origin is dict:
-            pair: Any = tuple[arguments]
-            return dict(inside(pair, item) for item in value.items())
+            item_hint: Any = tuple[arguments]  # Treat each item as a tuple[key, value].
+            return dict(replace_within(item_hint, item) for item in value.items())
         if is_record(cls):
             fields = {
-                field: self.replace(part, getattr(value, field), replace, field)
-                for field, part in self._fields_of(cls).items()
+                field: self.replace(field_hint, getattr(value, field), replace, field)
+                for field, field_hint in self._fields_of(cls).items()
             }
             if _is_valid(built := _built(cls, fields)):
                 return built
         return value
 
     def _fields_of(self, cls: Any) -> dict[str, Any]:
+        """Return the hint of each field that the constructor of a record takes, by name."""
         if cls not in self._fields:
             hints, fields = field_hints(cls), fields_of(_class_of(cls))
             self._fields[cls] = {field.name: hints[field.name] for field in fields if field.init}
@@ -229,6 +254,8 @@ class Values:
         class that contains itself."""
         if hint in self._strategies:
             return self._strategies[hint]
+        # The codec replaces some annotations with stand-ins of its own: a union of records, a
+        # collection that it builds from a plain one, and a type of pydantic that is stored as text.
         if is_tagged_union(hint):
             return st.one_of(
                 [self._strategy(alternative, outer) for alternative in hint.alternatives]
@@ -238,19 +265,21 @@ class Values:
         if is_model_text(hint) and isinstance(hint.cls, EnumType):
             return self._strategy(hint.cls, outer)
         if is_model_text(hint):
-            return st.sampled_from((*KEYS[str], *URLS)).map(partial(_text, hint)).filter(_is_valid)
+            texts = st.sampled_from((*KEYS[str], *URLS))
+            return texts.map(partial(_built_from_text, hint)).filter(_is_valid)
         if hint is Any or hint in (list, dict, set, frozenset, tuple):
             return self._strategy(UNTYPED[hint], outer)
         if is_named_tuple(hint) or is_typed_dict(hint):
             return self._structure(hint, outer)
-        if (mapping := dict_hint(hint)) is not None:
+        if (mapping := dict_hint(hint)) is not None:  # A Table is drawn as a dict, and converted.
             return self._strategy(mapping, outer).map(get_origin(hint))
         origin, arguments = get_origin(hint), get_args(hint)
         if origin is Annotated:
             return self._constrained(hint, outer)
         if hint in (int, str, bytes):
-            own = [key for values in self.keys.values() for key in values if type(key) is hint]
-            return _mix(st.sampled_from([*own, *KEYS[hint]]), *LEAVES[hint])
+            # Such a value may name an actor, so the keys that the user has listed are mixed in.
+            listed = [key for keys in self.keys.values() for key in keys if type(key) is hint]
+            return _mix(st.sampled_from([*listed, *KEYS[hint]]), *LEAVES[hint])
         if hint in LEAVES:
             return _mix(*LEAVES[hint])
         if origin in (Union, UnionType, list, set, frozenset, tuple, dict):
@@ -267,7 +296,9 @@ class Values:
             if outer.count(hint) > 1:
                 return st.nothing()
             fields = self._fields_of(hint).items()
-            by_name = {name: self._strategy(part, (*outer, hint)) for name, part in fields}
+            by_name = {
+                name: self._strategy(field_hint, (*outer, hint)) for name, field_hint in fields
+            }
             return (
                 st.fixed_dictionaries(by_name)
                 .map(lambda values: _built(origin or hint, values))
@@ -283,7 +314,10 @@ class Values:
         optional: dict[str, Strategy] = {}
         for field in cast(Any, msgspec.inspect.type_info(cls)).fields:
             strategy = self._strategy(hint_of(field.type), (*outer, cls))
-            (required if field.required else optional)[field.name] = strategy
+            if field.required:
+                required[field.name] = strategy
+            else:
+                optional[field.name] = strategy
         return st.fixed_dictionaries(required, optional=optional).map(lambda items: cls(**items))
 
     def _constrained(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
@@ -291,9 +325,13 @@ class Values:
         its bounds. The values need not meet the constraints, since the machine refuses those that
         do not."""
         base, *notes = get_args(hint)
-        names = ("ge", "gt", "le", "lt")
-        bounds = [at for note in notes for name in names if (at := getattr(note, name, None))]
-        bounds += [at for name, at in tests_in(notes) if name in names and at not in bounds]
+        comparisons = ("ge", "gt", "le", "lt")
+        # A bound is either an attribute of a note, or among the constraints that `tests_in` finds.
+        attributes = [getattr(note, name, None) for note in notes for name in comparisons]
+        bounds = [bound for bound in attributes if bound]
+        bounds += [
+            bound for name, bound in tests_in(notes) if name in comparisons and bound not in bounds
+        ]
         numbers = bounds if base in (int, float, Decimal) else ()
         near = [base(bound + offset) for bound in numbers for offset in (-1, 0, 1)]
         return self._strategy(base, outer) | (st.sampled_from(near) if near else st.nothing())
@@ -302,14 +340,19 @@ class Values:
 def tests_in(notes: Sequence[Any]) -> Iterator[tuple[str, Any]]:
     """Yield the constraints in the metadata of a type, each as a name and a limit, such as ("ge",
     0)."""
+    # fields/constraints.py gathers a type's constraints in one note, under `KEY` in its `extra`.
+    # `note_for` makes that note if the type does not have it yet.
     notes = [*notes, note_for(tuple(notes))]
     extras = (note.extra or {} for note in notes if isinstance(note, msgspec.Meta))
     return (test for extra in extras if KEY in extra for test in extra[KEY].tests)
 
 
 def _class_of(hint: Any) -> Any:
+    """Return the class of a hint's values, such as `list` for `Annotated[list[int], ...]`."""
     origin = get_origin(hint)
-    return _class_of(get_args(hint)[0]) if origin is Annotated else origin or hint
+    if origin is Annotated:
+        return _class_of(get_args(hint)[0])
+    return origin or hint
 
 
 def _mix(*strategies: Strategy) -> Strategy:
@@ -355,7 +398,7 @@ def _built(cls: Any, fields: dict[str, Any]) -> Any:
         return _INVALID
 
 
-def _text(hint: Any, text: str) -> Any:
+def _built_from_text(hint: Any, text: str) -> Any:
     try:
         return hint.build(text)
     except ValueError:
@@ -389,7 +432,7 @@ def _simpler(value: Any, pool: list[Any]) -> list[Any]:
     """Return the pool's distinct values that are simpler than `value`, the simplest first."""
     limit = _complexity(value)
     by_complexity = {_complexity(candidate): candidate for candidate in pool}
-    return [by_complexity[candidate] for candidate in sorted(by_complexity) if candidate < limit]
+    return [by_complexity[complexity] for complexity in sorted(by_complexity) if complexity < limit]
 
 
 def _complexity(value: Any) -> tuple[int, bytes]:

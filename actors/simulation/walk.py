@@ -1,6 +1,11 @@
 """Chooses the new steps of a simulated history. Each is drawn from a few candidates, weighted by
 their *promise*: how likely they are to reveal something new (guidance.py).
 
+A *history* is one sequence of steps that a simulation tries on an app (steps.py). A step may be a
+command or a query (`Ask`), a pause (`Advance`), the result of an effect (`Finish`), and so on. The
+*run* executes the history and knows its state. The *guide* keeps counts across all histories. A
+*route* is a message class with the method that handles it.
+
 Most methods are generators. The caller takes each step before it asks for the next, so after a
 `yield`, the run shows that step's outcome.
 
@@ -98,7 +103,7 @@ COPIES_MAX = 6
 COPIED_STEPS_MAX = 6
 """How many steps each of those copies may have, including the command itself."""
 RETRIES_MAX = 6
-PROBES = 0.35
+PROBE_SHARE = 0.35
 """The share of the steps that are probes: commands that are chosen by what the history has done,
 and not by one actor's state."""
 RETRIES_PER_SUCCESS = 3
@@ -127,8 +132,9 @@ class Walk:
         self.arguments = arguments
         self.pauses = pauses
         self.rng = rng
+        # The first and the last version of the app, which differ if the history has an upgrade.
         apps = run.scenario.apps[0], run.setup.app
-        self._routes = {app: self._some_routes(app) for app in apps}
+        self._routes = {app: self._weighted_routes(app) for app in apps}
 
     def steps(self) -> Choices:
         """Yield steps of every kind, without end."""
@@ -146,7 +152,7 @@ class Walk:
                 yield self.run_jobs(rng.choice(JOB_STEPS))
             elif roll > RETURNED_POST_ABOVE and posts:
                 yield ReturnPost(rng.randrange(len(posts)))
-            elif rng.random() < PROBES and self.run.changes:
+            elif rng.random() < PROBE_SHARE and self.run.changes:
                 yield from self.probe(("after", self.guide.milestone))
             else:
                 yield from self._promising_step()
@@ -169,7 +175,8 @@ class Walk:
             ((route, key),) = self.rng.choices(options, weights)
             yield self.arguments.candidate(route, key)
             yield from self.insist()
-            tallies[route].successes += run.scenario.refusal is None
+            if run.scenario.refusal is None:
+                tallies[route].successes += 1
             yield from self._variations()
 
     def change_one_of(self, addresses: list[Address]) -> Choices:
@@ -191,22 +198,27 @@ class Walk:
 
     def insist(self) -> Choices:
         """Retry a refused last command with other arguments or at a later time, for as long as that
-        has helped against this kind of refusal before."""
+        has helped against this kind of refusal before.
+
+        An *obstacle* is one reason for which a command is refused. For each, the guide counts how
+        often the two *remedies*, other arguments and waiting, have got past it.
+        """
         run = self.run
         # The attempt that has got furthest into the handler so far.
-        best = run.history[-1]
-        if not isinstance(best, Ask) or not run.is_refused():
+        furthest = run.history[-1]
+        if not isinstance(furthest, Ask) or not run.is_refused():
             return
-        route = run.setup.route_of(best)
+        route = run.setup.route_of(furthest)
         code = run.surveyor.code.of_route(route)
-        address = route.actor.name, best.key
+        address = route.actor.name, furthest.key
+        # The caller counts as an argument if the handler looks at it.
         has_arguments = bool(fields_of(route.message)) or "caller" in code.names
         obstacle = self.guide.obstacle(run)
         for _ in range(RETRIES_MAX):
             retry_odds = obstacle.other_arguments.odds(RETRIES_PER_SUCCESS)
             if has_arguments and self.rng.random() < retry_odds:
                 remedy = obstacle.other_arguments
-                yield self.arguments.retry(best)
+                yield self.arguments.retry(furthest)
             elif (
                 code.reads_time
                 and self.rng.random() < obstacle.waiting.odds(PAUSES_PER_SUCCESS)
@@ -214,7 +226,7 @@ class Walk:
             ):
                 remedy = obstacle.waiting
                 yield from self.pauses.legs(seconds)
-                yield best
+                yield furthest
             else:
                 return
             remedy.tries += 1
@@ -224,7 +236,7 @@ class Walk:
             # The retry was refused too, but later in the handler. Go on against that next obstacle.
             if len(run.lines.path) > obstacle.lines_count:
                 remedy.successes += 1
-                best = cast(Ask, run.history[-1])
+                furthest = cast(Ask, run.history[-1])
                 obstacle = self.guide.obstacle(run)
 
     def run_jobs(self, steps: int) -> RunJobs:
@@ -239,6 +251,8 @@ class Walk:
     def ending(self) -> Choices:
         """Yield the steps that let pending jobs, effects and timers run. A forgotten timer or a
         late result does its harm only when it arrives."""
+        # The situations in which a result or a timer has had its chance. None gets a second one, so
+        # that repeating timers and effects cannot keep the history going.
         considered: set[Hashable] = set()
         while True:
             if self.ready_jobs():
@@ -279,6 +293,7 @@ class Walk:
             candidates += self._results(1)
         chosen = self._choose(candidates)
         if isinstance(chosen.step, Advance):
+            # A long pause is taken in several *legs*. The guide learns only from the first.
             legs = self.pauses.legs(chosen.step.seconds)
             yield evolve(chosen, step=next(legs))
             yield from legs
@@ -289,7 +304,10 @@ class Walk:
         yield from self._variations()
 
     def _choose(self, candidates: list[Candidate]) -> Candidate:
-        weights = [self.guide.promise(at.name, at.actor, at.situation) for at in candidates]
+        weights = [
+            self.guide.promise(candidate.name, candidate.actor, candidate.situation)
+            for candidate in candidates
+        ]
         return self.rng.choices(candidates, weights)[0]
 
     def _changing_routes(self) -> Iterator[Route]:
@@ -299,19 +317,19 @@ class Walk:
             if not route.method.creates and not scenario.app.is_query(route.message):
                 yield route
 
-    def _some_routes(self, app: App) -> dict[Route, float]:
+    def _weighted_routes(self, app: App) -> dict[Route, float]:
         """Choose which commands this history favors, and return each route with its weight."""
         commands = [route for route in app.commands.values() if is_external(app, route)]
         if not commands:
             raise ValueError(f"App {app.name!r} has no command that a client may send")
-        chosen = [
+        favored = [
             route for route in commands if route.method.creates or self.rng.random() < FAVORED_SHARE
         ]
         queries = [route for route in app.queries.values() if not route.method.internal]
         return (
             dict.fromkeys(commands, NEGLECTED_WEIGHT)
             | dict.fromkeys(queries, QUERY_WEIGHT)
-            | dict.fromkeys(chosen, 1)
+            | dict.fromkeys(favored, 1)
         )
 
     def _variations(self) -> Choices:
@@ -320,12 +338,15 @@ class Walk:
         rng = self.rng
         run = self.run
         step = run.history[-1]
-        if not (isinstance(step, Ask) and run.written and self.guide.varies(rng, name_of(step))):
+        if not isinstance(step, Ask) or not run.written:
+            return  # The last step was no command, or has changed no actor.
+        if not self.guide.varies(rng, name_of(step)):
             return
         count = rng.choice(REPEATS)
         if rng.random() < SAME_COMMAND_SHARE:
             for repeats in range(count + 1):
                 yield step
+                # A refusal suggests a limit only if an earlier repetition has succeeded.
                 if repeats and run.scenario.refusal is not None:
                     self.guide.limits_met[name_of(step)] += 1
                 if not run.written:
@@ -333,15 +354,16 @@ class Walk:
         elif ids := _ids_of(step):
             # Replace one of the command's ids with an unused one. Repeat the command with it, after
             # some of the earlier commands that used the old id and so may be its set-up.
-            old = rng.choice(ids)
+            old_id = rng.choice(ids)
             asks = [change.step for change in run.changes if isinstance(change.step, Ask)]
-            earlier = [ask for ask in asks[:-1] if old in _ids_of(ask)]
+            earlier = [ask for ask in asks[:-1] if old_id in _ids_of(ask)]
             copied = [*earlier[: rng.randrange(COPIED_STEPS_MAX)], step]
             for _ in range(min(count + 1, COPIES_MAX)):
                 renaming = Renaming(run, self.values)
-                renaming.add(old, self.arguments.unused(type(old)))
+                renaming.add(old_id, self.arguments.unused(type(old_id)))
                 for ask in copied:
                     yield renaming.apply(ask)
+                    # If the original step has produced ids, later copies use those of its copy.
                     renaming.learn(ask, run.history[-1])
                 if run.scenario.refusal is not None:
                     return
@@ -353,6 +375,8 @@ class Walk:
         run = self.run
         if rng.random() < TIMER_CHANCE and (timers := self.pauses.timers()):
             timer = rng.choice(timers)
+            # Pending effects are stored among the timers, with the id EFFECT. No pause aims at one,
+            # unless it is the nearest.
             if timer.message_id == EFFECT or rng.random() < NEXT_TIMER_SHARE:
                 timer = timers[0]
             step = Advance(self.pauses.seconds_until(timer))
@@ -364,7 +388,8 @@ class Walk:
                 yield self.guide.candidate(name_of(step), step, run, address)
 
     def _results(self, count: int) -> list[Candidate]:
-        """Draw `count` results for the pending effects, if there are any."""
+        """Draw `count` results for the pending effects, if there are any. A result is of one of the
+        effect's reply types, or is `GaveUp`, which means that no attempt has succeeded."""
         run = self.run
         effects = pending_effects(run.scenario)
         if not effects:

@@ -3,6 +3,11 @@
 The size of a batch depends only on the items: it starts small, grows, and adapts to the encoded
 size of the previous batch; one that became too large is halved. So the same items in the
 same order are always divided at the same points: batching is deterministic.
+
+`cut` takes the batches. It divides the first with `doubled`, since nothing is known yet about the
+size of the items, and the later ones with `halved`. Both give the same pieces. They differ only in
+how they find out that a batch is too large: `halved` encodes all of it, while `doubled` encodes a
+sample, whose length it keeps doubling.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -36,13 +41,18 @@ def cut(columns: Sequence[Iterable[Any]], encode: Callable[..., P]) -> Iterator[
     """
     iterators = [iter(column) for column in columns]
     count, divide = COUNT_FIRST, doubled
-    while (batch := [list(islice(column, count)) for column in iterators])[0]:
+    while True:
+        batch = [list(islice(column, count)) for column in iterators]
+        if not batch[0]:
+            return
         size = 0
         for piece in divide(batch, encode):
             yield piece
             size += len(piece.payload)
+        # Aim the next batch at BYTES_TARGET, but let it grow at most fourfold.
         count_for_target = BYTES_TARGET * len(batch[0]) // size
-        count, divide = max(1, min(COUNT_MAX, 4 * count, count_for_target)), halved
+        count = max(1, min(COUNT_MAX, 4 * count, count_for_target))
+        divide = halved
 
 
 def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
@@ -52,7 +62,7 @@ def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
     if len(piece.payload) <= BYTES_MAX or not middle:
         yield piece
         return
-    del piece
+    del piece  # Free its bytes before the halves are encoded.
     yield from halved([column[:middle] for column in batch], encode)
     yield from halved([column[middle:] for column in batch], encode)
 
@@ -75,6 +85,9 @@ def _is_too_large(batch: list[Column], count_max: int, encode: Callable[..., P])
     count = COUNT_PROBED // 2
     while True:
         size = len(encode(*(column[:count] for column in batch)).payload)
-        if size > BYTES_MAX or count == count_max or size * count_max < BYTES_MAX * count:
-            return size > BYTES_MAX
+        if size > BYTES_MAX:
+            return True
+        all_seem_to_fit = size * count_max < BYTES_MAX * count
+        if count == count_max or all_seem_to_fit:
+            return False
         count = min(2 * count, count_max)

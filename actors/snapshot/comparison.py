@@ -1,13 +1,16 @@
 """The digests by which replicas compare their states, and find the actor that differs.
 
 `digest` covers the whole state, except for what cannot affect a later command: the replies and
-events retained for clients (compared when they were emitted), holds and sources (derived from
-those), and quarantined actors.
+events retained for clients (compared when they were emitted), the positions of exporters and
+importers (derived from those), and *quarantined* actors, which have been taken out of service.
 
 If two digests differ, `table` computes a checksum for each of 4,096 groups of actors, and one for
 the state that belongs to no actor. Replicas compare these checksums, and then those of the group
-that differs, until it holds a single actor. A CHECK entry without a body asks for a digest, one
-with a `Group` for a table.
+that differs, until it holds a single actor. The leader asks for each step with a CHECK entry in the
+log: one without a body asks for a digest, and one with a `Group` for a table.
+
+In this file, `Table` is such a list of checksums. The mapping that holds the actors is imported as
+`StateTable`.
 """
 
 from array import array
@@ -66,7 +69,10 @@ class Group:
     def part(self, index: int) -> Group | None:
         """The subgroup at this index of the group's table; None if the hash has no more bits."""
         bits = self.bits + GROUP_BITS
-        return Group(bits, self.prefix << GROUP_BITS | (index - 1)) if bits < HASH_BITS else None
+        if bits >= HASH_BITS:
+            return None
+        # The subgroups begin at index 1, after REST.
+        return Group(bits, self.prefix << GROUP_BITS | (index - 1))
 
 
 @define
@@ -74,6 +80,7 @@ class Table:
     """The checksums of one group's subgroups."""
 
     values: array[int] = field(factory=lambda: array("I", bytes(4 * (GROUPS + 1))))
+    """The 32-bit checksums: the one at REST, and then one for each subgroup."""
     actors: list[tuple[int, int, bytes]] = field(factory=list[tuple[int, int, bytes]])
     """(index, actor type, key) of the actors in the group."""
     has_all: bool = True
@@ -123,10 +130,11 @@ def table(app: App, state: State, group: Group) -> Table:
 
 def _table(app: App, state: State, group: Group) -> Table:
     # A subgroup's checksum is the sum of the CRCs of its actors and their timers, so that their
-    # order does not matter. A quarantined actor contributes only its quarantine. All remaining
-    # state is chained into the checksum at REST.
+    # order does not matter. A quarantined actor contributes only its quarantine.
     result = Table()
     values = result.values
+    # An actor's hash begins with the prefix of its group, and the next GROUP_BITS choose its
+    # subgroup. `shift` is the number of bits that follow those.
     shift = HASH_BITS - group.bits - GROUP_BITS
     keys_bytes = 0
 
@@ -155,19 +163,26 @@ def _table(app: App, state: State, group: Group) -> Table:
                 keys_bytes += len(key) + 8
                 result.has_all = keys_bytes <= KEYS_BYTES_MAX
                 result.actors.append((index, id, key))
-    for name, quarantine in state.quarantined.items():
-        add(*name, encode_body(quarantine))
+    for (id, key), quarantine in state.quarantined.items():
+        add(id, key, encode_body(quarantine))
     for timer in state.timers.by_id.values():
-        name = timer.actor_type, timer.key
-        if name not in state.quarantined:
+        owner = timer.actor_type, timer.key
+        if owner not in state.quarantined:
             schedule = state.timers.schedules.get(timer.id)
-            add(*name, encode_body(timer if schedule is None else (timer, schedule)))
+            add(*owner, encode_body(timer if schedule is None else (timer, schedule)))
+    values[REST] = _checksum_of_rest(state)
+    return result
+
+
+def _checksum_of_rest(state: State) -> int:
+    """Return one CRC over the state that belongs to no actor."""
     rest = crc32(state.build + state.previous_build + state.withdrawn_build.encode())
     rest = crc32(state.previous_code, rest)
     rest = crc32(state.unchecked_build.encode() + state.random_key + state.uuid_key, rest)
     for part in _sessions(state):
         rest = crc32(part, rest)
     throttles = state.timers.throttles
+    # An actor that has diverged may have changed these parts, so a quarantine leaves them out.
     if not state.quarantined:
         for item in chain(sorted(throttles.not_before_ns.items()), throttles.all_pauses()):
             rest = crc32(encode_body(item), rest)
@@ -179,8 +194,7 @@ def _table(app: App, state: State, group: Group) -> Table:
         rest = crc32(encode_body(state.resumed_ns), rest)
     if state.restore:
         rest = crc32(encode_body(state.restore), rest)
-    values[REST] = crc32(jobs.positions(state.jobs), rest)
-    return result
+    return crc32(jobs.positions(state.jobs), rest)
 
 
 def hash_of(actor_type: int, key: bytes) -> int:
@@ -202,27 +216,32 @@ def _sessions(state: State) -> Iterator[bytes]:
 
 def _healthy_actors(state: State) -> dict[int, StateTable[bytes, object]]:
     """The actors that are not quarantined."""
-    types = {id for id, _ in state.quarantined}
-    return {
-        id: StateTable(
-            (key, instance)
-            for key, instance in instances.items()
-            if (id, key) not in state.quarantined
-        )
-        if id in types
-        else instances
-        for id, instances in state.actors.items()
-    }
+    affected_types = {id for id, _ in state.quarantined}
+    healthy: dict[int, StateTable[bytes, object]] = {}
+    for id, instances in state.actors.items():
+        if id in affected_types:
+            healthy[id] = StateTable(
+                (key, instance)
+                for key, instance in instances.items()
+                if (id, key) not in state.quarantined
+            )
+        else:
+            healthy[id] = instances
+    return healthy
 
 
 def _timers(state: State) -> Timers:
     """The timers of actors that are not quarantined, without the id of the next one."""
     timers = state.timers
-    healthy = TimerTable() if state.quarantined else timers.by_id
-    for timer in timers.by_id.values() if state.quarantined else ():
-        if (timer.actor_type, timer.key) not in state.quarantined:
-            healthy.put(timer)
-    schedules = StateTable((id, each) for id, each in timers.schedules.items() if id in healthy)
+    healthy = timers.by_id
+    if state.quarantined:
+        healthy = TimerTable()
+        for timer in timers.by_id.values():
+            if (timer.actor_type, timer.key) not in state.quarantined:
+                healthy.put(timer)
+    schedules = StateTable(
+        (id, schedule) for id, schedule in timers.schedules.items() if id in healthy
+    )
     compared = Timers(0, healthy, schedules=schedules)
     # The effects of an actor that has diverged may have changed the rates and pauses.
     if not state.quarantined:

@@ -43,6 +43,11 @@ on the state. So two machines with the same state write the same bytes, and the 
 records is the digest of the state.
 
 The caller cuts the stream into chunks, and stores it.
+
+A *build* is one version of the app, and a *cluster version* fixes leftfold's own replicated
+behavior. The classes that the list names are in machine_state/, unless this file defines them. The
+file has the layouts and the decoders of the payloads, then `record`, which frames one payload, and
+`split`, which takes a stream apart again. writer.py and reader.py do the rest.
 """
 
 from collections.abc import Iterable, Iterator
@@ -151,8 +156,8 @@ ORDER: tuple[int, ...] = (
     Kind.EVENTS,
     Kind.END,
 )
-"""The order of the records. Holds come before the events, since they determine how many events are
-kept."""
+"""The order of the records. STREAMS comes before EVENTS, since it has the exporters' *holds*,
+which determine how many events are kept."""
 
 
 @frozen
@@ -223,7 +228,8 @@ class End:
 
 
 SESSION_BYTES = 16
-# id and caller, last, floor, active_ns, replies
+# A session's id followed by its caller's name, the number of its last request, the number after
+# which its kept replies begin, when it was last used, and those replies.
 SessionFields = tuple[bytes, int, int, int, list[bytes]]
 
 decode_builds = msgspec.msgpack.Decoder(Builds).decode
@@ -278,7 +284,8 @@ class Digest:
         return encode_body(End(self.records, self.value()))
 
     def matches(self, end: memoryview, *, by_count: bool = False) -> bool:
-        """Whether this is the payload of END, or at least has the right number of records."""
+        """Whether this payload of END fits the records that were added. With `by_count`, only
+        their number is compared, and not the digest."""
         if not by_count:
             return bytes(end) == self.end()
         with suppress(msgspec.DecodeError):
@@ -299,8 +306,9 @@ def record(kind: Kind, *payload: bytes) -> bytes:
 
 def encode_header(header: Header) -> bytes:
     """The payload of HEADER."""
-    # msgspec sizes a record's map by all its fields, even the unset ones. Encoded as a record, a
-    # header with 16 fields would change the digests of states that use none of the later ones.
+    # The header is encoded as a dict of the fields that are set. For the object itself, msgspec
+    # would choose the map's prefix by the number of all fields, and that prefix is longer from 16
+    # fields on. This would change the digests of states that use none of the later fields.
     fields = asdict(header, recurse=False, filter=lambda _, value: value is not msgspec.UNSET)
     return FORMAT_NUMBER.pack(FORMAT) + encode_body(dict(sorted(fields.items())))
 

@@ -4,9 +4,9 @@
  * changes the reference count of each object that it encodes, which would make the child copy most of the state.
  * This walk only borrows.
  *
- * It follows a *layout* from layouts.py, which is made of tuples. The layout of a location, which that file calls a
- * place, has the kinds of scalar that it may hold, and maps each other class to a *form*. A form says how a value of
- * that class is written, and has the layouts of its parts.
+ * It follows *layouts*, which layouts.py makes of tuples. Each field, item and key has a layout (the class `Place`
+ * there), which has the kinds of scalar that it may hold, and maps each other class to a *form*. A form says how a value
+ * of that class is written, and its *details* include the layouts of the value's parts.
  *
  * Each `write_` function returns 0 to decline a value, or with an exception. If the walk has no buffer, it only
  * checks that the value could be written.
@@ -26,17 +26,17 @@
 /* Deeper values are left to Python, so that a cycle or a long chain cannot exhaust the stack. */
 enum { IN_PLACE_DEPTH_MAX = 100 };
 
-/* `Kind` of layouts.py, each with its details. */
+/* The kinds of form, as in `Kind` of layouts.py. */
 enum {
-    AS_LEAF,       /* msgspec's encoder */
-    AS_MOMENT,     /* the same */
-    AS_DECIMAL,    /* none */
-    AS_UUID,       /* the offset of its number */
-    AS_ARRAY,      /* the place of all items */
-    AS_TUPLE,      /* the place of each item */
-    AS_MAP,        /* the places of the keys and of the values */
-    AS_TYPED_DICT, /* the places by key */
-    AS_RECORD,     /* see RECORD_TAG */
+    AS_LEAF,       /* An enum or another scalar. The details are the function that encodes it. */
+    AS_MOMENT,     /* A datetime, which has to be in UTC. The details are the function that encodes it. */
+    AS_DECIMAL,    /* It has no details. */
+    AS_UUID,       /* The details are the offset of the slot with its number. */
+    AS_ARRAY,      /* A collection of any length. The details are one layout for all items. */
+    AS_TUPLE,      /* A tuple of fixed length. The details have a layout for each item. */
+    AS_MAP,        /* A dict or a Table. The details are the layouts of the keys and of the values. */
+    AS_TYPED_DICT, /* The details are a dict of layouts, by key. */
+    AS_RECORD,     /* An instance with fields. The details are a tuple with the positions RECORD_ below. */
 };
 
 /* The positions in the tuples of layouts.py. */
@@ -71,12 +71,14 @@ static int write_text(struct in_place *walk, PyObject *text)
 /* Whether `write_value` would accept a value of this kind. */
 static int is_writable(PyObject *value, unsigned int kind)
 {
-    int is_declined = 0;
+    int overflows = 0;
     if (kind == HOLDS_INT)
-        PyLong_AsLongLongAndOverflow(value, &is_declined);
-    if (kind == HOLDS_STR && (is_declined = !PyUnicode_AsUTF8AndSize(value, NULL)))
+        PyLong_AsLongLongAndOverflow(value, &overflows);
+    if (kind == HOLDS_STR && !PyUnicode_AsUTF8AndSize(value, NULL)) {
         PyErr_Clear(); /* msgspec raises this error again */
-    return !is_declined;
+        return 0;
+    }
+    return !overflows;
 }
 
 static int write_plain(struct in_place *walk, PyObject *value, unsigned int kind)
@@ -90,7 +92,7 @@ static int write_leaf(struct in_place *walk, PyObject *encode, PyObject *value)
 {
     PyObject *new_bytes = PyObject_Vectorcall(encode, &value, 1, NULL);
     if (!new_bytes)
-        ignore_wrong_value();
+        ignore_wrong_value(); /* clears the exception if the value has caused it, and so declines the value */
     int done = new_bytes && write_encoded(walk, new_bytes);
     Py_XDECREF(new_bytes);
     return done;
@@ -145,30 +147,31 @@ static int write_array(struct in_place *walk, Py_ssize_t kind, PyObject *details
         return 0;
     int done = write_head(walk, kind, Py_SIZE(items));
     for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++) {
-        PyObject *place = kind == AS_TUPLE ? PyTuple_GetItem(details, at) : details;
+        PyObject *layout = kind == AS_TUPLE ? PyTuple_GetItem(details, at) : details;
         PyObject *item = is_list ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at);
-        done = write_in_place(walk, place, item, holders);
+        done = write_in_place(walk, layout, item, holders);
     }
     return done;
 }
 
-static int write_map(struct in_place *walk, PyObject *places, PyObject *dict, Py_ssize_t holders)
+static int write_map(struct in_place *walk, PyObject *layouts, PyObject *dict, Py_ssize_t holders)
 {
-    PyObject *key_place = PyTuple_GetItem(places, 0), *value_location = PyTuple_GetItem(places, 1);
+    PyObject *key_layout = PyTuple_GetItem(layouts, 0);
+    PyObject *value_layout = PyTuple_GetItem(layouts, 1);
     PyObject *key, *value;
     int done = write_head(walk, AS_MAP, PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);)
-        done = write_in_place(walk, key_place, key, holders) && write_in_place(walk, value_location, value, holders);
+        done = write_in_place(walk, key_layout, key, holders) && write_in_place(walk, value_layout, value, holders);
     return done;
 }
 
-static int write_typed_dict(struct in_place *walk, PyObject *places, PyObject *dict)
+static int write_typed_dict(struct in_place *walk, PyObject *layouts, PyObject *dict)
 {
     PyObject *key, *value;
     int done = write_head(walk, AS_MAP, PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);) {
-        PyObject *place = PyUnicode_CheckExact(key) ? PyDict_GetItem(places, key) : NULL;
-        done = place && write_plain(walk, key, HOLDS_STR) && write_in_place(walk, place, value, 1);
+        PyObject *layout = PyUnicode_CheckExact(key) ? PyDict_GetItem(layouts, key) : NULL;
+        done = layout && write_plain(walk, key, HOLDS_STR) && write_in_place(walk, layout, value, 1);
     }
     return done;
 }
@@ -213,10 +216,15 @@ static int write_record(struct in_place *walk, PyObject *details, PyObject *reco
     PyObject *tag = PyTuple_GetItem(details, RECORD_TAG);
     PyObject *fields = PyTuple_GetItem(details, RECORD_FIELDS);
     PyObject *dict = NULL;
-    if (PyTuple_GetItem(details, RECORD_HAS_DICT) == Py_True && !(dict = borrow_dict(record)))
-        return 0;
-    Py_ssize_t unwritten = dict ? PyDict_Size(dict) : 0;
-    int done = write_head(walk, AS_MAP, Py_SIZE(fields) + (Py_SIZE(tag) > 0)) && write_encoded(walk, tag);
+    if (PyTuple_GetItem(details, RECORD_HAS_DICT) == Py_True) {
+        dict = borrow_dict(record);
+        if (!dict)
+            return 0;
+    }
+    Py_ssize_t unwritten = dict ? PyDict_Size(dict) : 0; /* the attributes in the __dict__ that no field has taken yet */
+    /* A member of a union names its class in an extra entry. `tag` has that entry's encoded key and value, or is empty. */
+    Py_ssize_t entries = Py_SIZE(tag) > 0 ? Py_SIZE(fields) + 1 : Py_SIZE(fields);
+    int done = write_head(walk, AS_MAP, entries) && write_encoded(walk, tag);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(fields); at++) {
         PyObject *field = PyList_GetItem(fields, at);
         PyObject *name = PyTuple_GetItem(field, FIELD_NAME);
@@ -257,18 +265,21 @@ static int write_form(struct in_place *walk, PyObject *form, PyObject *value)
     }
 }
 
-int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_ssize_t holders)
+int write_in_place(struct in_place *walk, PyObject *layout, PyObject *value, Py_ssize_t holders)
 {
     if (!value || walk->depth == IN_PLACE_DEPTH_MAX)
         return 0;
     unsigned int plain_kind = kind_of(value);
-    if (plain_kind && plain_kind & (unsigned int)number_at(place, PLACE_PLAIN_KINDS))
+    if (plain_kind && plain_kind & (unsigned int)number_at(layout, PLACE_PLAIN_KINDS))
         return write_plain(walk, value, plain_kind);
 
+    /* A list, dict or set in the state is *tracked*: it has a subclass that logs its writes. Its *shape* describes its
+     * declared type, and knows the plain class (shape.h). */
     PyTypeObject *class = is_tracked(value) ? shape_of(value)->type : Py_TYPE(value);
-    PyObject *form = PyDict_GetItemWithError(PyTuple_GetItem(place, PLACE_FORMS), (PyObject *)class);
+    PyObject *form = PyDict_GetItemWithError(PyTuple_GetItem(layout, PLACE_FORMS), (PyObject *)class);
     struct in_place inside = *walk;
     inside.depth++;
+    /* If a value is shared, so is all that it contains, such as a list in a shared tuple. */
     inside.is_shared |= Py_REFCNT(value) > holders;
     if (!form || (inside.is_shared && PyTuple_GetItem(form, FORM_IS_MUTABLE) == Py_True))
         return 0;
@@ -277,11 +288,11 @@ int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_s
 
 static PyObject *fits_in_place(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
-    PyObject *place, *value;
-    if (!PyArg_ParseTuple(arguments, "O!O", &PyTuple_Type, &place, &value))
+    PyObject *layout, *value;
+    if (!PyArg_ParseTuple(arguments, "O!O", &PyTuple_Type, &layout, &value))
         return NULL;
     struct in_place walk = {.items_max = PY_SSIZE_T_MAX};
-    int fits = write_in_place(&walk, place, value, Py_REFCNT(value));
+    int fits = write_in_place(&walk, layout, value, Py_REFCNT(value));
     return PyErr_Occurred() ? NULL : PyBool_FromLong(fits);
 }
 

@@ -1,11 +1,16 @@
 """Jobs in a snapshot, and what a build needs in order to continue them.
 
-A job's keys may be many, so they follow it in records of their own. Like a timer's message, those of
-a running job are upcast when they are read, and a build that cannot take them is refused. An ended job
-keeps no build from removing its methods.
+A *job* sends a command to many actors, one *visit* at a time, and may then call a final method
+(machine_state/jobs.py). A job that has ended with work still owed is a *debt*. The version numbers
+in this file are cluster versions, which fix leftfold's own replicated behavior. The rule `jobs`
+holds from version 8 on, and `jobs_accounted` from version 9 on.
 
-A *job* sends a command to many actors, one *visit* at a time (machine_state/jobs.py). A job that
-has ended with work still owed is a *debt*. The version numbers in this file are cluster versions.
+A job lists the keys of its actors, packed into *runs* of bytes. They may be many, so they follow
+the JOBS records in JOB_KEYS records of their own.
+
+The messages that a running job has yet to send are upcast when they are read, as a timer's message
+is. A build of the app that cannot take them is refused. The messages of an ended job are not
+checked, so a build may remove its methods.
 """
 
 from collections.abc import Iterator
@@ -34,7 +39,8 @@ KEY_FIELDS: dict[KeysKind, str] = {
     "unvisited": "unvisited",
     "unexamined": "unexamined_keys",
 }
-"""The fields of a job that hold keys, by how a record names them. Version 8 has the first two."""
+"""The fields of a job that hold keys, by how a record names them. Version 8 has only the first two,
+which is why a bool tells those apart."""
 
 _decode_stored = msgspec.msgpack.Decoder(list[tuple[bool, StoredJob]]).decode
 decode_job_keys = msgspec.msgpack.Decoder(list[KeysFields]).decode
@@ -60,7 +66,9 @@ def _fields_of(job: StoredJob) -> dict[str, Any]:
     for name in FIELDS_SINCE_9:
         if not values[name]:
             del values[name]
-    return dict(sorted(values.items()))  # Version 8 encoded the object, whose fields come sorted.
+    # Version 8 encoded the object itself, with its fields sorted by name. The bytes must not
+    # change.
+    return dict(sorted(values.items()))
 
 
 def keys_of(jobs: Jobs) -> Iterator[KeysFields]:
@@ -127,8 +135,10 @@ def check_jobs_can_continue(jobs: Jobs, old_rules: Rules, rules: Rules) -> None:
     if rules.jobs_accounted or not old_rules.jobs_accounted:
         return
     # Version 8 keeps the keys of failed visits, but not the unvisited ones or the order of backfills.
-    debts = (job for job in jobs if job.is_debt and (job.unvisited or not rules.jobs))
-    if job := next(debts, None) or next(jobs.unfinished_backfills(), None):
+    # Earlier versions keep no jobs at all.
+    lost_debts = (job for job in jobs if job.is_debt and (job.unvisited or not rules.jobs))
+    job = next(lost_debts, None) or next(jobs.unfinished_backfills(), None)
+    if job:
         raise SnapshotRefused(
             f"job {job.id} is not complete, and cluster version {rules.version} would not keep "
             f"track of it: {FINISH_OR_DISCARD}"
@@ -148,7 +158,8 @@ def current_call(app: App, call: StoredCall) -> StoredCall:
     route = app.commands.get(call.message_id) or app.timers.get(call.message_id)
     if route is None or route.actor.id != call.actor_type:
         raise LookupError("this build lacks its command or its final method")
-    if call.version != (version := route.versions.current):
+    version = route.versions.current
+    if call.version != version:
         call = evolve(call, version=version, body=route.versions.lift_body(call.version, call.body))
-    route.decode(call.body)
+    route.decode(call.body)  # Only to raise if the message does not fit its class.
     return call

@@ -26,8 +26,8 @@ from .round_trip import class_of
 
 SPLIT_ITEMS = 4_096
 CLASSES_MAX = 256
-"""The most classes whose analyses are cached. A preparation writes only a few actors at a time, so
-it asks for them often."""
+"""The most classes whose analyses are cached. While a replica prepares a release, it writes only a
+few actors at a time, and so asks for the same analyses often."""
 
 Container = dict[Any, Any] | Table[Any, Any] | list[Any]
 
@@ -37,9 +37,11 @@ class LargeField:
     """A field that holds a dict or a list, in an actor class or in a class inside it."""
 
     path: str
+    # The container's class: dict, Table or list.
     kind: type
     # The types of its keys, if it has any, and of its values.
     hints: tuple[Any, ...]
+    # Gets the field's value from an actor.
     find: Callable[[Any], Any]
     # Decode several keys, and several values. A list has no keys.
     decode_keys: Callable[[bytes | memoryview], list[Any]]
@@ -76,16 +78,19 @@ def splittable_fields(cls: type) -> tuple[LargeField, ...]:
 
 
 def _splittable_fields(cls: type, prefix: str, ancestors: tuple[type, ...]) -> Iterator[LargeField]:
-    if cls in ancestors or not _is_plain(cls):
+    """Yield those fields of a class and of the attrs classes in it. `prefix` is the path to the
+    class, and `ancestors` has the classes on that path, to stop at one that contains itself."""
+    if cls in ancestors or not _decodes_without_hooks(cls):
         return
     hints = get_type_hints(cls)
     for field in attrs.fields(cls):
         hint, path = hints[field.name], prefix + field.name
         kind = get_origin(hint)
         if kind in (dict, Table, list):
-            *key, value = get_args(hint)
+            *key_hints, value_hint = get_args(hint)  # A list has no key hint.
+            decode_keys, decode_values = decoder(*key_hints), decoder(value_hint)
             yield LargeField(
-                path, kind, get_args(hint), attrgetter(path), decoder(*key), decoder(value)
+                path, kind, get_args(hint), attrgetter(path), decode_keys, decode_values
             )
         elif isinstance(hint, type) and attrs.has(hint):
             yield from _splittable_fields(hint, f"{path}.", (*ancestors, cls))
@@ -96,12 +101,12 @@ def decoder(item: Any = None) -> Callable[[bytes | memoryview], list[Any]]:
     return state_decoder(GenericAlias(list, (item,)))  # type: ignore[arg-type]
 
 
-def _is_plain(cls: type) -> bool:
+def _decodes_without_hooks(cls: type) -> bool:
     """Whether no code of the class runs when an instance is decoded."""
     hooks = ("__attrs_pre_init__", "__attrs_post_init__")
-    return not any(hasattr(cls, hook) for hook in hooks) and not any(
-        field.validator is not None for field in attrs.fields(cls)
-    )
+    if any(hasattr(cls, hook) for hook in hooks):
+        return False
+    return all(field.validator is None for field in attrs.fields(cls))
 
 
 def stand_in(instance: Any, paths: list[str]) -> Any:
@@ -110,11 +115,11 @@ def stand_in(instance: Any, paths: list[str]) -> Any:
     copy: Any = object.__new__(cls)
     for field in attrs.fields(cls):
         value = getattr(instance, field.name)
-        nested = [path for path in paths if path.split(".")[0] == field.name]
-        if nested == [field.name]:
+        field_paths = [path for path in paths if path.split(".")[0] == field.name]
+        if field_paths == [field.name]:  # This field is itself a large container.
             value = type(value)()
-        elif nested:
-            value = stand_in(value, [path.split(".", 1)[1] for path in nested])
+        elif field_paths:  # It holds an object with large containers inside.
+            value = stand_in(value, [path.split(".", 1)[1] for path in field_paths])
         object.__setattr__(copy, field.name, value)
     return copy
 
@@ -128,9 +133,9 @@ def columns(container: dict[Any, Any] | list[Any]) -> tuple[Iterable[Any], ...]:
 
 def encode_part(*run: list[Any]) -> Part:
     """A run of a dict's keys and values, or of a list's items."""
-    *keys, values = run
-    key_list = keys[0] if keys else []
-    return Part(key_list, values, encode(key_list), encode(values))
+    *key_columns, values = run  # A list has no column of keys.
+    keys = key_columns[0] if key_columns else []
+    return Part(keys, values, encode(keys), encode(values))
 
 
 def append(container: Container, keys: list[Any], values: list[Any]) -> None:
@@ -170,8 +175,10 @@ def current_path(instance: object, path: str) -> str:
     names: list[str] = []
     for written in path.split("."):
         renamed = former_names_of(type(instance)).items()
-        names.append(next((name for name, former in renamed if written in former), written))
-        instance = getattr(instance, names[-1], None)
+        new_names = (name for name, former_names in renamed if written in former_names)
+        current_name = next(new_names, written)
+        names.append(current_name)
+        instance = getattr(instance, current_name, None)
     return ".".join(names)
 
 

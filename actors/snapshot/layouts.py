@@ -3,6 +3,14 @@
 A layout lists the classes that a snapshot gives back unchanged, and how msgspec writes each. C declines
 a value of any other class. So whatever is left out here is merely slower: Python then encodes it, and
 checks it by a round trip.
+
+A layout is a tree in which two kinds of node alternate. A `Place` describes a field, an item or a
+key, and has a `Form` for each class that it may hold. A `Form` describes one class, and has a
+`Place` for each of its parts. For `list[int | Decimal]`, the form of `list` has one place, for the
+items. That place allows int among its plain kinds, and has a form for `Decimal`.
+
+The types are given as msgspec's descriptions (`inspect.Type`). A *record* is an instance of a class
+with declared fields, which those descriptions call a dataclass.
 """
 
 from collections.abc import Callable
@@ -66,17 +74,19 @@ class Layout:
         self.decodes_surely = True
         """False if a limit, a validator or a hook may refuse or change what C has written."""
         self._records: dict[tuple[Any, bool], Form] = {}
+        """The forms of the records and TypedDicts so far, by class and `has_tags`."""
         self.place = self._place(inspect.type_info(hint), has_tags=True)
 
     def _place(self, info: inspect.Type, has_tags: bool) -> Place:
         """Describe what a value of this type may hold. A *tag* is the name of its class that a
-        record in a union is written with. `has_tags` says whether `tagged` of codec/unions.py,
-        which adds the tags, reaches the value."""
+        record in a union is written with. The encoder adds tags only in some fields, and never to
+        a dict's keys (`tagged` in codec/unions.py). `has_tags` says whether it would do so here."""
         plain_kinds = 0
         forms: dict[type, Form] = {}
         for member, _ in members(info):
             if isinstance(member, inspect.AnyType):
-                continue  # Only a serialized graph holds such a value.
+                # An actor with an undeclared value is written by another codec, as a graph.
+                continue
             if _may_refuse(member):
                 self.decodes_surely = False
             if isinstance(member, inspect.LiteralType):
@@ -90,12 +100,13 @@ class Layout:
         return Place(plain_kinds, forms)
 
     def _form(self, info: inspect.Type, has_tags: bool) -> Form | None:
+        """Return the form of a type that is no union, or None to leave its values to Python."""
         cls = scalar_class(info)
         if cls is Decimal:
             return Form(Kind.DECIMAL)
         if cls is UUID:
             return Form(Kind.UUID, _native.slot_offset(UUID, "int"))
-        if cls is MOMENT:
+        if cls is MOMENT:  # A datetime.
             return Form(Kind.MOMENT, encode_64_bits)
         if cls is not None or isinstance(info, inspect.EnumType):
             return Form(Kind.LEAF, encode_64_bits)
@@ -139,7 +150,10 @@ class Layout:
         if not _is_only_fields(cls):
             return None
         tag = tag_of(cls) if has_tags else None
+        # The fields in which the encoder looks for records to tag.
         union_fields = vars(cls).get("__union_fields__", ()) if has_tags else ()
+        # A record that gets a tag, or has such fields, is written in the order of its declaration.
+        # Any other is left to msgspec, which has an order of its own.
         names = field_names(cls) if tag or union_fields else _written_order(cls)
         types = {field.name: field.type for field in info.fields}
         if set(names) != set(types):
@@ -184,7 +198,8 @@ def _is_only_fields(cls: type) -> bool:
 
 
 def _written_order(cls: type) -> list[str]:
-    """The fields of a record, in the order in which msgspec writes them; empty if it repeats one."""
+    """The fields of a record, in the order in which msgspec writes them. The list is empty if
+    msgspec writes a field twice, which a layout cannot describe."""
     if not attrs.has(cls):
         return field_names(cls)
     # Find the order by encoding an instance whose fields are all None.
@@ -193,6 +208,7 @@ def _written_order(cls: type) -> list[str]:
         object.__setattr__(empty, name, None)
     body = encode_64_bits(empty)
     written = msgspec.msgpack.decode(body)
+    # Decoding merges a repeated field, so the dict then has other bytes than the instance.
     return list(written) if encode_64_bits(written) == body else []
 
 
@@ -201,4 +217,6 @@ def _items_of_table(table: Table[Any, Any]) -> dict[Any, Any]:
 
 
 def _members_of_set(members: set[Any]) -> list[Any] | None:
+    """Return a set's members in sorted order. If the current rules do not sort sets, return None,
+    which makes C decline the set."""
     return in_order(list(members)) if RUNNING_ENTRY.sorts_sets else None

@@ -8,13 +8,19 @@ App's version. Garbage collection is off meanwhile, because it would walk over a
 again and again.
 
 `Reader.read` checks the order of the records (format.py), and passes each to the method for its
-kind. An ACTORS record takes one of three routes:
+kind. Most actors are stored as *trees* of their declared types. One with shared or undeclared
+objects is stored as a *serialized graph*. An ACTORS record takes one of three routes:
 
 - Serialized graphs are read one by one, and their codec runs any upcasters.
 - Trees of the current version are decoded straight into their class.
 - Trees of an older version are decoded into plain dicts, and wait in `OutdatedActors`. The PART
   records that follow complete their large fields. The next record of another kind starts the
   upcast, since an upcaster has to see the whole actor.
+
+A *build* is one version of the app, and its *rules* are the behaviors of leftfold that its cluster
+version turns on. The codecs find the rules in the global `RUNNING_ENTRY`, so the reader sets them
+there. Besides a restart, an *upgrade* to another build uses this file too: the old build writes the
+state, and the new one reads it with `is_upgrade`.
 """
 
 import gc
@@ -81,24 +87,26 @@ def read(
 
     `former`: the App that wrote the chunks, whose modules the process may still be able to import.
     """
-    collecting = gc.isenabled()
+    was_collecting = gc.isenabled()
     gc.disable()
     try:
+        # The first cluster version applies, unless a BUILD record names another.
         RUNNING_ENTRY.rules = Rules(FIRST)
         RUNNING_ENTRY.makes_utc = False
-        divert_zones()
+        divert_zones()  # Lets `ZoneInfo` use the time zone rules that the build has recorded.
         reader = Reader(app, seed, empty(limits), warn, load, is_upgrade, compares_types, former)
         with more_depth(), reader.stack:
             reader.read(chunks, is_digested)
         return reader.app, reader.state
     finally:
-        if collecting:
+        if was_collecting:
             gc.enable()
 
 
 def read_actors(app: App, state: State, written: Iterable[bytes]) -> None:
-    """Add the actors in the result of `writer.actor_records` to the state. The caller sets the rules
-    and the depth, and says which build wrote them."""
+    """Add the actors in the result of `writer.actor_records` to the state. The caller sets the
+    rules, raises the recursion limit (depth.py), and tells the decoders which build wrote the
+    actors."""
     Reader(app, 0, state, is_upgrade=True).read_actors(written)
 
 
@@ -114,7 +122,7 @@ class OutdatedActors:
 
 @define(eq=False)
 class Reader:
-    """Reads one snapshot."""
+    """Reads one snapshot into `state`. The function `read` explains the options."""
 
     app: App
     seed: int
@@ -124,6 +132,7 @@ class Reader:
     is_upgrade: bool = False
     compares_types: bool = True
     former: App | None = None
+    # Keeps the decoding mode that the header has chosen in force until the reading ends.
     stack: ExitStack = Factory(ExitStack)
     # The rules of the snapshot's active build.
     _rules: Rules = Factory(lambda: Rules(FIRST))
@@ -133,6 +142,7 @@ class Reader:
     _counts: dict[int, int] = Factory(dict[int, int])
     _types: dict[int, ActorCodec] = Factory(dict[int, ActorCodec])
     _outdated: OutdatedActors | None = None
+    # The header's schema, which the messages of jobs and effects are checked against.
     _schema: bytes = b""
     # The ids of the messages in pending effects.
     _effects: set[int] = Factory(set[int])
@@ -168,26 +178,14 @@ class Reader:
         }
         digest = records.Digest()
         # The kind of the previous record, or -1 before the first.
-        last = -1
+        previous_kind = -1
         for kind, raw, payload in records.split(chunks):
             number = digest.records + 1
-            if last == Kind.END:
-                raise SnapshotRefused("the snapshot has data after its end")
-            # The stream begins with at most one BUILD, and then exactly one HEADER.
-            is_leading = kind in (Kind.BUILD, Kind.HEADER)
-            if is_leading != (last < Kind.HEADER) or (is_leading and kind == last):
-                raise SnapshotRefused("the snapshot does not begin with its header")
-            if kind not in records.ORDER:
-                raise SnapshotRefused(
-                    f"record {number} of the snapshot has the unknown kind {kind}"
-                )
-            is_early = last >= 0 and records.ORDER.index(kind) < records.ORDER.index(last)
-            if is_early and (last, kind) != (Kind.PART, Kind.ACTORS):  # These two alternate.
-                raise SnapshotRefused(f"record {number} of the snapshot is out of order")
-            last = kind
+            _check_order(number, kind, previous_kind)
+            previous_kind = kind
             if kind == Kind.END and not digest.matches(payload, by_count=is_digested):
                 raise SnapshotRefused("the snapshot's digest does not match its records")
-            digest.add(b"" if is_digested else raw)
+            digest.add(b"" if is_digested else raw)  # Without its bytes, a record is only counted.
             if kind == Kind.BUILD:
                 self._build(payload)
                 continue
@@ -202,7 +200,7 @@ class Reader:
                 raise SnapshotRefused(
                     f"record {number} of the snapshot, {Kind(kind).name}: {error}"
                 ) from error
-        if last != Kind.END:
+        if previous_kind != Kind.END:
             raise SnapshotRefused("the snapshot has no end")
 
     def read_actors(self, written: Iterable[bytes]) -> None:
@@ -210,20 +208,29 @@ class Reader:
         for kind, _, payload in records.split(written):
             if self._outdated is not None and kind != Kind.PART:
                 self._upcast()
-            (self._part if kind == Kind.PART else self._actors)(payload)
+            if kind == Kind.PART:
+                self._part(payload)
+            else:
+                self._actors(payload)
         if self._outdated is not None:
             self._upcast()
 
     # One method for each kind of record
 
     def _build(self, payload: memoryview) -> None:
+        """Restore what the state knows of its builds. The rest of the snapshot is then read under
+        the active build's rules, and with the message ids that the log has assigned."""
         state = self.state
         try:
             builds = records.decode_builds(payload)
         except msgspec.DecodeError as error:
             raise SnapshotRefused(f"record 1 of the snapshot, BUILD: {error}") from error
-        state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds[:4]
-        state.ids, state.migrations = builds.ids or {}, builds.migrations or {}
+        state.build = builds.active
+        state.previous_build = builds.previous
+        state.withdrawn_build = builds.withdrawn
+        state.unchecked_build = builds.unchecked
+        state.ids = builds.ids or {}
+        state.migrations = builds.migrations or {}
         state.fingerprints = builds.fingerprints or {}
         state.former_events = builds.former_events
         state.former_keys = builds.former_keys
@@ -242,9 +249,11 @@ class Reader:
         self.app = self.app.numbered(state.ids)
 
     def _header(self, payload: memoryview) -> None:
+        """Check that the App can read this snapshot, and restore the scalars of the state."""
         header = records.decode_header(payload)
         written_schema = header.schema
         if not self.compares_types:
+            # Pretend that this App wrote the snapshot, so that no check finds a changed type.
             header = evolve(header, schema=self.app.schema_json())
         # An upgrade has already guessed at renamed fields, if its rules call for that.
         for warning in check_fits(self.app, header, guesses_renames=not self.is_upgrade):
@@ -260,6 +269,7 @@ class Reader:
         state.time_ns = header.time_ns
         state.jumps_ns = header.jumps_ns
         state.digest = header.digest
+        # These fields are UNSET, which is false, if the header leaves them out.
         state.history = header.history or None
         state.resumed_ns = header.resumed_ns or 0
         state.overrun_ns = header.overrun_ns or 0
@@ -273,6 +283,7 @@ class Reader:
         self._counts = {id: summary.actors for id, summary in header.actor_types.items()}
 
     def _actors(self, payload: memoryview) -> None:
+        """Add the actors of an ACTORS record to the state. `states` are the actors themselves."""
         id, version, count, keys_bytes = records.ACTORS.unpack_from(payload)
         codec = self._type(id)
         states_at = records.ACTORS.size + keys_bytes
@@ -280,6 +291,7 @@ class Reader:
         if holds_graphs(payload[states_at:]):
             states = self._graphs(codec.actor, version, keys, payload[states_at:])
         elif version == codec.version:
+            # C decodes actors whose fields are all scalars. For others it returns None.
             flat = None if self.is_upgrade else codec.decode_flat(payload[states_at:])
             states = flat or self._decoded(codec, version, keys, payload[states_at:])
         else:
@@ -288,10 +300,11 @@ class Reader:
                 codec, version, keys, dict(zip(keys, states, strict=True))
             )
         instances = self.state.actors.setdefault(id, Table())
-        before = len(instances)
+        count_before = len(instances)
         # Actors of an older version are dicts of their fields until `_upcast` replaces them.
         instances.extend(keys, states)
-        if not len(keys) == count == len(instances) - before:
+        added = len(instances) - count_before  # It is less than `count` if a key is repeated.
+        if len(keys) != count or added != count:
             raise ValueError(f"expected {count} actors")
         self.state.actors_count += count
 
@@ -300,6 +313,7 @@ class Reader:
     ) -> list[Any]:
         """Decode the actors of a record that holds serialized graphs, one by one."""
         states: list[Any] = []
+        # A graph refers to classes and constants by name. These are the names of the old build.
         names = self.former.shapes.names if self.former else None
         for key, body in zip(keys, graphs_in(payload), strict=True):
             try:
@@ -315,14 +329,18 @@ class Reader:
     def _part(self, payload: memoryview) -> None:
         """Append the items of a PART record to the large dict or list of an actor that was read
         before."""
-        id, version, count, key_bytes, path_bytes, keys_bytes = records.PART.unpack_from(payload)
+        # The head is followed by the actor's key, the field's path, the items' keys and their
+        # values.
+        head = records.PART.unpack_from(payload)
+        id, version, count, actor_key_bytes, path_bytes, item_keys_bytes = head
         codec = self._type(id)
-        path_at = records.PART.size + key_bytes
+        path_at = records.PART.size + actor_key_bytes
         keys_at = path_at + path_bytes
-        values_at = keys_at + keys_bytes
+        values_at = keys_at + item_keys_bytes
         key = bytes(payload[records.PART.size : path_at])
         path = bytes(payload[path_at:keys_at]).decode()
         if version != codec.version:
+            # The actor is still a plain dict that waits for its upcast.
             if self._outdated is None:
                 raise ValueError("a part without its actor")
             container = large_fields.find_untyped(self._outdated.states[key], path)
@@ -333,8 +351,9 @@ class Reader:
                 (candidate for candidate in codec.splittable_fields if candidate.path == path), None
             )
             if field is None:
-                # What was in a field that is gone is dropped, as for a small field. Up to cluster
-                # version 7, so is what an upgrade cannot put back piece by piece.
+                # This build cannot fill the field piece by piece. If the field is gone, its items
+                # are dropped, as those of a small field would be. If it still exists, a restart
+                # refuses the snapshot, but an upgrade up to cluster version 7 drops the items too.
                 if not self.is_upgrade and large_fields.exists(self.state.actors[id][key], path):
                     raise self._unreadable_parts(codec.actor, key, path, version)
                 return
@@ -364,8 +383,9 @@ class Reader:
             self.state.quarantined[entry.actor_type, entry.key] = entry.quarantine
 
     def _sessions(self, payload: memoryview) -> None:
-        for id, last, floor, active_ns, replies in records.decode_sessions(payload):
-            id, caller = id[: records.SESSION_BYTES], id[records.SESSION_BYTES :]
+        for id_and_caller, last, floor, active_ns, replies in records.decode_sessions(payload):
+            id = id_and_caller[: records.SESSION_BYTES]
+            caller = id_and_caller[records.SESSION_BYTES :]
             self.state.sessions.restore(id, last, floor, active_ns, replies, caller)
 
     def _evictable(self, payload: memoryview) -> None:
@@ -376,16 +396,20 @@ class Reader:
         it is. A pending effect is decoded, to check that it still loads. Any other timer's
         message is upcast."""
         timers, versions = self.state.timers, self._timer_versions
-        current = {id for id in versions if versions[id] == self.app.versions.get(id, 0)}
+        current_ids = {id for id in versions if versions[id] == self.app.versions.get(id, 0)}
         put = timers.by_id.put
-        others = timers.by_id.load(payload, current)  # The timers that C has not loaded.
-        for timer in records.decode_timers(payload) if others is None else others:
+        # C loads the timers with those ids, and returns the others, or None if it declines the
+        # record.
+        left_by_c = timers.by_id.load(payload, current_ids)
+        remaining = records.decode_timers(payload) if left_by_c is None else left_by_c
+        for timer in remaining:
             id = timer.message_id
-            if id in current:
+            if id in current_ids:
                 put(timer)
             elif id == EFFECT:
                 effect = decode_effect(timer.body)
-                # Whatever was pending when the snapshot was written has to load.
+                # Outside of an upgrade, no rules are passed, since whatever was pending when the
+                # snapshot was written has to load.
                 rules = self._rules if self.is_upgrade else None
                 self.app.decode_effect(timer.actor_type, effect, rules)
                 self._effects.add(effect.message_id)
@@ -412,7 +436,8 @@ class Reader:
 
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)
-        self.state.timers.schedules.extend((each.timer_id for each in schedules), schedules)
+        timer_ids = (schedule.timer_id for schedule in schedules)
+        self.state.timers.schedules.extend(timer_ids, schedules)
 
     def _rates(self, payload: memoryview) -> None:
         self.state.timers.throttles.not_before_ns.update(records.decode_rates(payload))
@@ -438,7 +463,8 @@ class Reader:
 
     def _streams(self, payload: memoryview) -> None:
         self.state.streams = records.decode_streams(payload)
-        # No events have been read yet, so a hold retains all that follow. `_end` corrects its
+        # An exporter's *hold* keeps the events that it has yet to write from being discarded. No
+        # events have been read yet, so a hold retains all that follow. `_end` corrects its
         # position.
         self.state.streams.protect(self.state.events)
 
@@ -458,6 +484,8 @@ class Reader:
             self.state.events.keep(slot)
 
     def _end(self, _: memoryview) -> None:
+        """Make the checks that need all records: that this App can read the pending effects, and
+        that no actor is missing."""
         self.state.streams.protect(self.state.events)
         if self._effects and self._schema != self.app.schema_json():
             for change in of_stored(self._schema, self.app.shared_schema(), (), self._effects):
@@ -484,16 +512,17 @@ class Reader:
         except MemoryError:
             raise
         except Exception as error:
+            # Decode the actors one by one, to find the first that fails.
             for key, state in zip(keys, decode_untyped(payload), strict=True):
                 try:
                     codec.decode(version, encode_body([state]))
-                except Exception as first:
+                except Exception as actor_error:
                     misfit = ActorDoesNotFit(
                         f"the snapshot's {named(codec.actor, key)} (version {version}) does not "
-                        f"fit the class (version {codec.version}): {first}"
+                        f"fit the class (version {codec.version}): {actor_error}"
                     )
                     misfit.actor, misfit.version = codec.actor.name, version
-                    raise misfit from first
+                    raise misfit from actor_error
             raise SnapshotRefused(f"actors of type {codec.actor.name}: {error}") from error
 
     def _upcast(self) -> None:
@@ -504,6 +533,23 @@ class Reader:
         states = self._decoded(outdated.codec, outdated.version, outdated.keys, payload)
         instances = self.state.actors[outdated.codec.actor.id]
         instances.extend(outdated.keys, states)
+
+
+def _check_order(number: int, kind: int, previous_kind: int) -> None:
+    """Refuse a record whose kind is unknown, or may not follow that of the previous record."""
+    if previous_kind == Kind.END:
+        raise SnapshotRefused("the snapshot has data after its end")
+    # The stream begins with at most one BUILD, and then exactly one HEADER.
+    is_leading = kind in (Kind.BUILD, Kind.HEADER)
+    awaits_header = previous_kind < Kind.HEADER
+    if is_leading != awaits_header or (is_leading and kind == previous_kind):
+        raise SnapshotRefused("the snapshot does not begin with its header")
+    if kind not in records.ORDER:
+        raise SnapshotRefused(f"record {number} of the snapshot has the unknown kind {kind}")
+    if previous_kind < 0 or (previous_kind, kind) == (Kind.PART, Kind.ACTORS):
+        return  # This is the first record, or more actors follow the parts of earlier ones.
+    if records.ORDER.index(kind) < records.ORDER.index(previous_kind):
+        raise SnapshotRefused(f"record {number} of the snapshot is out of order")
 
 
 def check_fits(app: App, header: Header, *, guesses_renames: bool = True) -> list[str]:
@@ -547,7 +593,9 @@ def _actor_refusal(app: App, id: int, summary: ActorTypeSummary) -> str | None:
     actor = app.actor_types.get(id)
     where = f"the snapshot holds {summary.actors} actors of type {_shown(id, summary.name)}"
     if actor is None:
-        renamed = f', or give its new name was="{summary.name}"' * (id >= FIRST_ASSIGNED)
+        # Only a class whose id the log has assigned is known by its name, so only it can be
+        # renamed.
+        renamed = f', or give its new name was="{summary.name}"' if id >= FIRST_ASSIGNED else ""
         return f"{where}, which App {app.name!r} lacks: start an App that has it{renamed}"
     if actor.key.__name__ != summary.key:
         return (

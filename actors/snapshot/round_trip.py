@@ -6,6 +6,10 @@ two. So live and decoded values are compared type by type, a *column* at a time:
 same field of many objects. That costs no Python call for each value. A mutable object with more
 than one reference is remembered, in case it appears again. If something differs, `fault` finds the
 innermost value that changes.
+
+The file has two halves. `same_types` and `Seen` are the quick check, which only says yes or no.
+`fault` and `shared` go value by value, and word an error that names the path to the culprit. A
+*record* is an instance of a class with declared fields.
 """
 
 from collections import deque
@@ -34,14 +38,14 @@ SeenPaths = dict[int, tuple[str, object]]
 instances."""
 
 
-def _references() -> int:
+def _count_sole_references() -> int:
     """What `getrefcount`, called from C, returns for an object in one container and one column."""
     holder = {0: object()}
     column = list(holder.values())
     return next(map(getrefcount, column))
 
 
-SOLE_REFERENCES = _references()
+SOLE_REFERENCES = _count_sole_references()
 """The reference count of an object that nothing shares."""
 
 
@@ -59,11 +63,11 @@ class Seen:
         a reference, which must not be mistaken for sharing.
         """
         references = list(map(getrefcount, column))
-        sole = SOLE_REFERENCES + holders - 1
-        if max(references) <= sole:
+        unshared_count = SOLE_REFERENCES + holders - 1
+        if max(references) <= unshared_count:
             return True
         for value, count in zip(column, references, strict=True):
-            if count > sole:
+            if count > unshared_count:
                 if id(value) in self.by_id:
                     return False
                 self.by_id[id(value)] = value
@@ -75,18 +79,20 @@ def same_types(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
     if not live:
         return True
     types = list(map(type, live))
-    kinds = set(types)
-    if any(hasattr(cls, "__shape__") for cls in kinds):  # Tracked containers stand for plain ones.
+    classes = set(types)
+    # A list, dict or set in the state is *tracked*: it has a subclass that logs its writes, marked
+    # by `__shape__`. It is decoded as the plain class, which is no difference.
+    if any(hasattr(cls, "__shape__") for cls in classes):
         types = list(map(class_of, live))
-        kinds = set(types)
+        classes = set(types)
     if types != list(map(type, decoded)):
         return False
-    for cls in kinds - SCALARS:
+    for cls in classes - SCALARS:
         live_values, decoded_values, holders = live, decoded, 1
-        if len(kinds) > 1:
+        if len(classes) > 1:
             live_values = [value for value in live if class_of(value) is cls]
             decoded_values = [value for value in decoded if type(value) is cls]
-            holders = 2
+            holders = 2  # `live` and `live_values` both refer to each object.
         if seen is not None and is_mutable(cls) and not seen.add(live_values, holders):
             return False
         if not _same_types_within(cls, live_values, decoded_values, seen):
@@ -109,12 +115,14 @@ def _same_types_within(cls: type, live: list[Any], decoded: list[Any], seen: See
                 return False
         return True
     if issubclass(cls, set | frozenset):
-        live, decoded = (
-            [in_order(list(members)) for members in column] for column in (live, decoded)
-        )
+        # Equal sets may iterate in different orders, so sort them to pair their members.
+        live = [in_order(list(members)) for members in live]
+        decoded = [in_order(list(members)) for members in decoded]
         seen = None  # Members cannot change.
     elif not issubclass(cls, dict | Table | list | tuple | deque):
         return True
+    # Join the items of all containers into one column. For mappings these are the keys, and the
+    # values follow.
     flat = chain.from_iterable
     if not same_types(list(flat(live)), list(flat(decoded)), seen):
         return False
@@ -142,10 +150,14 @@ def fault(declared: Any, value: Any, path: str, outer: dict[int, Any] | None = N
         return None
     outer = {} if outer is None else outer
     if outer.get(id(value), MISSING) == declared:
-        raise RecursionError  # Reaching Python's limit would take quadratic time.
+        # The value contains itself. Raise now, since reaching Python's limit would take quadratic
+        # time.
+        raise RecursionError
     outer[id(value)] = declared
-    for (step, part), inner in zip(parts_of(value), _part_types(declared, value), strict=False):
-        if (problem := fault(inner, part, path + step, outer)) is not None:
+    # Blame a part if one is at fault, and otherwise the value itself.
+    for (step, part), part_type in zip(parts_of(value), _part_types(declared, value), strict=False):
+        problem = fault(part_type, part, path + step, outer)
+        if problem is not None:
             return problem
     return f"{path} is {shown(value)}, {reason}"
 
@@ -154,19 +166,24 @@ def shared(value: Any, path: str, seen: SeenPaths) -> str | None:
     """Describe two paths that lead to the same mutable object; None if there are none. `seen` holds
     the paths visited so far, by object id."""
     if is_mutable(cast(type[Any], type(value))):
-        first, _ = seen.setdefault(id(value), (path, value))
-        if first != path:
-            return f"{path} and {first} are one object, which would become two: copy it"
+        first_path, _ = seen.setdefault(id(value), (path, value))
+        if first_path != path:
+            return f"{path} and {first_path} are one object, which would become two: copy it"
     for step, part in parts_of(value):
-        # `Folded` does this at each command, so it skips scalars.
-        if type(part) not in KINDS and (problem := shared(part, path + step, seen)) is not None:
+        # Skip scalars, for speed: the test harness `Folded` runs this after each command.
+        if type(part) in KINDS:
+            continue
+        problem = shared(part, path + step, seen)
+        if problem is not None:
             return problem
     return None
 
 
 def _mismatch(declared: Any, value: Any) -> str | None:
     """Why a value does not survive serialization as its declared type; None if it does."""
-    if is_tagged_union(declared):  # A member gets its tag from what holds it.
+    if is_tagged_union(declared):
+        # A member of a union is written with a tag that names its class. The container adds that
+        # tag, so check the value inside a list.
         return _mismatch(list[declared], [value])
     try:
         body = encode(value)
@@ -204,7 +221,8 @@ def parts_of(value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _part_types(declared: Any, value: Any) -> Iterable[Any]:
-    """The declared types of `parts_of(value)`. The sequence may be endless."""
+    """The declared types of `parts_of(value)`, with `Any` where one is not known. The sequence may
+    be endless."""
     cls = class_of(value)
     if is_record(cls):
         try:
@@ -212,11 +230,16 @@ def _part_types(declared: Any, value: Any) -> Iterable[Any]:
         except NameError:
             hints = {}
         return [hints.get(name, Any) for name in field_names(cls)]
+    # The container's type is `declared` itself, or a member of it if that is a union.
     options = [declared, *get_args(declared)]
-    inner = next((get_args(option) for option in options if get_origin(option) is cls), ())
+    item_types = next((get_args(option) for option in options if get_origin(option) is cls), ())
     if issubclass(cls, dict | Table):
-        return cycle(inner if len(inner) == 2 else [Any])
-    is_fixed = (
-        issubclass(cls, list | tuple | deque) and len(inner) == len(value) and Ellipsis not in inner
+        return cycle(item_types if len(item_types) == 2 else [Any])  # Keys and values alternate.
+    has_type_per_item = (
+        issubclass(cls, list | tuple | deque)
+        and len(item_types) == len(value)
+        and Ellipsis not in item_types
     )
-    return inner if is_fixed else repeat(inner[0] if inner else Any)
+    if has_type_per_item:
+        return item_types
+    return repeat(item_types[0] if item_types else Any)

@@ -3,6 +3,11 @@ forked process that writes a snapshot keeps sharing their memory (table/encoding
 
 The batches and their bytes are those of a dict with the same items. A batch that holds anything but
 values of exactly the declared types is converted to objects and handled like a dict's.
+
+C is told the type of the values in one of three ways: as the bits of the scalar classes that are
+allowed, as the codec of a *flat* class, whose fields are all scalars, or as a layout of any other
+type (layouts.py). The first two are *plain*: C can check such values completely. A value that is
+written by a layout may have limits or validators, so it is checked by decoding it.
 """
 # pyright: reportPrivateUsage=false
 
@@ -41,12 +46,14 @@ def runs(
     *,
     verify: bool = True,
 ) -> Iterator[Run | P]:
-    """The batches of a `Table[key, value]`. `encode` gets the keys and values of the batches that C
-    cannot encode, or that fail the check of `verify`."""
+    """The batches of a `Table[key, value]`, where `key` and `value` are the declared types.
+    `encode` gets the keys and values of the batches that C cannot encode, or that fail the check of
+    `verify`."""
     analyze = _analysis_of_class if isinstance(value, type) else _analysis_of
-    codec, place, decode = analyze(value)
-    is_plain = place is None
-    declared = _plain_kinds(key), _plain_kinds(value), codec, place, large_fields.SPLIT_ITEMS
+    codec, layout, decode = analyze(value)
+    is_plain = layout is None
+    # C declines a container of more than SPLIT_ITEMS items, which may have to be written in parts.
+    declared = _plain_kinds(key), _plain_kinds(value), codec, layout, large_fields.SPLIT_ITEMS
 
     def encode_run(positions: list[int]) -> Run | P:
         first, count = positions[0], len(positions)
@@ -54,11 +61,12 @@ def runs(
             run = Run(count, *encoded)
             if is_plain or not verify or _decodes_unchanged(decode, run.payload):
                 return run
-        keys, values = (
-            list(islice(table._walk(part, False, first), count)) for part in (KEYS, VALUES)
-        )
+        keys = list(islice(table._walk(KEYS, False, first), count))
+        values = list(islice(table._walk(VALUES, False, first), count))
         return encode(keys, values)
 
+    # Batch the items' positions in the Table, since reading the items would touch them. The False
+    # means forwards.
     return cut((table._walk(POSITIONS, False),), encode_run)
 
 

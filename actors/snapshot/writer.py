@@ -9,8 +9,9 @@ field. Most values in a Table are checked without touching them instead (table_r
 Most actors are written as *trees* of their declared types. An actor with shared or undeclared
 objects is written as a *serialized graph* (undeclared/serializing/).
 
-A quarantined actor that would not survive serialization is written as a new one, with or without
-`verify`: no handler will see it again, and only its quarantine matters.
+A *quarantined* actor has been taken out of service. One that would not survive serialization is
+written as a new actor, with or without `verify`: no handler will see it again, and only its
+quarantine matters.
 
 `Writer.records` gives the records in order, and `Writer.actors` those of one actor type. An actor
 takes one of three routes:
@@ -19,6 +20,9 @@ takes one of three routes:
 - Trees are written in batches (`_trees`). A batch is a `Run` if C could write it straight from the
   Table, and table_runs.py has then verified it. Otherwise `_encode` makes an `Actors`.
 - A large container in a tree is left empty there, and follows in PART records (`_parts`).
+
+An upgrade to another build of the app uses this file too, to pass the state to that build. The App
+of that build is the *heir*.
 """
 
 import gc
@@ -70,6 +74,8 @@ def write(
 ) -> Iterator[bytes]:
     """The chunks, each of exactly `chunk_bytes` but the last. StateNotEncodable names an actor."""
     chunks = _chunks(Writer(app, state, seed, verify, heir), chunk_bytes)
+    # Raise the recursion limit for one chunk at a time, so that the caller runs under its own
+    # limit.
     while True:
         with more_depth():
             chunk = next(chunks, None)
@@ -109,18 +115,21 @@ def header(app: App, state: State, seed: int) -> Header:
 def actor_records(
     app: App, state: State, actor_type: int, heir: App | None = None
 ) -> Iterator[bytes]:
-    """The records of one type's actors alone. The caller sets the rules and the depth."""
+    """The records of one type's actors alone. The caller sets the rules in `RUNNING_ENTRY`, and
+    raises the recursion limit (depth.py)."""
     return Writer(app, state, 0, False, heir).actors(actor_type)
 
 
 @define(eq=False)
 class Actors:
-    """A run of actors of one type, encoded."""
+    """A batch of actors of one type, which Python has encoded."""
 
     keys: list[bytes]
     # The actors as they are written. One with large fields, or a quarantined one, may be replaced
     # by another object.
     states: list[Any]
+    # The large containers that were left empty in `states`, each with its actor's key and its
+    # field.
     split_fields: list[tuple[bytes, large_fields.LargeField, large_fields.Container]]
     encoded_keys: bytes
     payload: bytes
@@ -133,7 +142,7 @@ class Actors:
 
 @define(eq=False)
 class Items:
-    """A run of anything else, encoded."""
+    """A batch of anything other than actors, encoded."""
 
     payload: bytes
 
@@ -152,7 +161,8 @@ class Writer:
     seen: round_trip.Seen = Factory(round_trip.Seen)
 
     def _take_rules(self) -> None:
-        """Encode from now on as the state's build does."""
+        """Encode from now on as the state's build does. The codecs read its rules, which are the
+        behaviors that its cluster version turns on, from the global `RUNNING_ENTRY`."""
         build = BuildRecord.read(self.state.build)
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
@@ -165,20 +175,7 @@ class Writer:
         state = self.state
         self._take_rules()
         if state.build:
-            optional = [
-                state.unchecked_build,
-                state.ids,
-                state.migrations,
-                state.fingerprints,
-                state.former_events,
-                state.build_refusal,
-                state.former_keys,
-                state.previous_code,
-            ]
-            while optional and not optional[-1]:  # Older releases know only the first items.
-                optional.pop()
-            builds = [state.build, state.previous_build, state.withdrawn_build, *optional]
-            yield records.record(Kind.BUILD, encode_body(builds))
+            yield _build_record(state)
         header = self.header()
         payload = records.encode_header(header)
         assert not self.verify or records.decode_header(payload) == header
@@ -248,7 +245,7 @@ class Writer:
                 app.messages[id].__qualname__, actor_type, app.versions.get(id, 0)
             )
             for id, actor_type in sorted(state.timers.by_id.kinds())
-            if id != EFFECT
+            if id != EFFECT  # Pending effects are stored among the timers, under this id.
         }
         return Header(
             app.name,
@@ -314,7 +311,9 @@ class Writer:
         if not graph_keys:
             yield from self._trees(actor, instances, quarantined)
             return
-        for are_graphs, run in groupby(instances.items(), partial(_is_among, {*graph_keys})):
+        # The actors must keep their order, so runs of graphs and runs of trees alternate.
+        is_graph = partial(_has_key_in, set(graph_keys))
+        for are_graphs, run in groupby(instances.items(), is_graph):
             if are_graphs:
                 yield from self._graphs(actor, run, quarantined)
             else:
@@ -323,7 +322,10 @@ class Writer:
     def _graphs(
         self, actor: ActorType, run: Iterable[tuple[bytes, Any]], quarantined: set[bytes]
     ) -> Iterator[bytes]:
-        keys, bodies, size = list[bytes](), list[bytes](), 0
+        """Yield the records of consecutive actors that are serialized graphs."""
+        keys: list[bytes] = []
+        bodies: list[bytes] = []
+        size = 0
         for key, instance in run:
             if key in quarantined and not survives_serialization(ActorCodec(actor), instance):
                 instance = actor.blank()
@@ -352,8 +354,8 @@ class Writer:
     def _trees(
         self, actor: ActorType, instances: Table[bytes, Any], quarantined: set[bytes]
     ) -> Iterator[bytes]:
-        """Yield the records of the actors that are trees, each followed by the parts of its
-        actors."""
+        """Yield the ACTORS records of actors that are trees. Each record is followed by the PART
+        records for the large containers of its actors."""
         codec = ActorCodec(actor, self.heir.actor_types.get(actor.id) if self.heir else None)
 
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
@@ -368,7 +370,9 @@ class Writer:
                 actor.id, codec.version, batch.count, len(batch.encoded_keys)
             )
             yield records.record(Kind.ACTORS, head, batch.encoded_keys, batch.payload)
-            for key, field, container in () if isinstance(batch, Run) else batch.split_fields:
+            if isinstance(batch, Run):
+                continue  # C writes no actor that has a large container.
+            for key, field, container in batch.split_fields:
                 yield from self._parts(codec, key, field, container, instances[key])
 
     def _encode(
@@ -376,6 +380,7 @@ class Writer:
     ) -> Actors:
         """Encode a batch of actors in Python. Their large fields are left empty, and are listed in
         the result so that PART records can follow."""
+        # What is written in place of some actors, by their position in the batch.
         replaced: dict[int, Any] = {}
         split_fields: list[tuple[bytes, large_fields.LargeField, large_fields.Container]] = []
         if quarantined or codec.splittable_fields:
@@ -430,11 +435,14 @@ class Writer:
             except Exception as error:
                 raise self._refusal(codec, [key], [instance], error) from error
 
+        # The actor's record had an empty stand-in, so nothing has checked yet whether the container
+        # itself is shared.
         if self.verify and not self.seen.add([container], 1):
             raise self._refusal(codec, [key], [instance], None)
         path = field.path.encode()
         if isinstance(container, Table):
-            parts = runs(container, field.hints[0], field.hints[1], encode, verify=self.verify)
+            key_hint, value_hint = field.hints
+            parts = runs(container, key_hint, value_hint, encode, verify=self.verify)
         else:
             parts = cut(large_fields.columns(container), encode)
         for part in parts:
@@ -458,6 +466,7 @@ class Writer:
         part: large_fields.Part,
         instance: Any,
     ) -> None:
+        """Refuse a part of a large container that would not survive serialization."""
         try:
             keys, values = field.decode_keys(part.encoded_keys), field.decode(part.payload)
             same = (
@@ -481,17 +490,14 @@ class Writer:
         Each actor is examined by itself first. If none is at fault and nothing has raised `error`,
         the remaining cause is an object that two actors share.
         """
-        actor, culprit = codec.actor, None
+        actor = codec.actor
         for key, instance in zip(keys, states, strict=True):
             problem = serialization_problem(actor, named(actor, key), instance)
             if problem is not None:
-                culprit = actor.id, key
-                break
-        else:
-            if error is not None:
-                problem = f"{actor.name}: {error}"
-            else:
-                problem, culprit = self._shared()
+                return _not_encodable(problem, (actor.id, key))
+        if error is not None:
+            return _not_encodable(f"{actor.name}: {error}", None)
+        problem, culprit = self._shared()
         return _not_encodable(problem, culprit)
 
     def _shared(self) -> tuple[str, tuple[int, bytes]]:
@@ -509,8 +515,28 @@ class Writer:
         raise AssertionError("a record does not survive serialization, but each value in it does")
 
 
-def _is_among(keys: set[bytes], item: tuple[bytes, object]) -> bool:
-    return item[0] in keys
+def _build_record(state: State) -> bytes:
+    """Return the BUILD record, whose items are the fields of `Builds` in format.py."""
+    optional = [
+        state.unchecked_build,
+        state.ids,
+        state.migrations,
+        state.fingerprints,
+        state.former_events,
+        state.build_refusal,
+        state.former_keys,
+        state.previous_code,
+    ]
+    # Leave out the empty items at the end, since older releases know only the first ones.
+    while optional and not optional[-1]:
+        optional.pop()
+    builds = [state.build, state.previous_build, state.withdrawn_build, *optional]
+    return records.record(Kind.BUILD, encode_body(builds))
+
+
+def _has_key_in(keys: set[bytes], item: tuple[bytes, object]) -> bool:
+    key, _ = item
+    return key in keys
 
 
 def _graph_record(actor: ActorType, keys: list[bytes], bodies: list[bytes]) -> bytes:

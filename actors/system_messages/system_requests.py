@@ -17,6 +17,10 @@ An *effect* is work outside the cluster that an actor has asked a worker to do. 
 is *parked* if its method has failed, and *dropped* if its method has rejected it. An operator can
 retry either. A *post* is a command for another cluster, and a *dead letter* is an imported message
 that could not be applied.
+
+The requests are grouped by topic: effects, parked timers, quarantined actors, export, import,
+status and clients. A reply's class precedes the first request that uses it. In a request for a page
+of rows, `skip` is the number of rows before the page, and the reply's `total` counts all rows.
 """
 
 from collections.abc import Callable
@@ -69,6 +73,7 @@ def system_message(
 
     def decorate(cls: C) -> C:
         # Checking the types of the fields would slow every start, so a test does it instead.
+        # The number serves as both the class's version and its oldest readable version.
         defined: Any = make_message(cls, SYSTEM, (), number, number, checks_types=False)
         if number:
             assert REQUESTS.setdefault(number, defined) is defined
@@ -91,7 +96,8 @@ class Done:
 # Effects
 
 OFFERED_MAX = 100
-"""The most groups and receivers in one answer to a worker."""
+"""The most groups and receivers in one answer to a worker. The effects of a class are divided into
+*groups*, such as one for each host that they call, and a worker limits how many of each it runs."""
 
 
 @attrs.frozen
@@ -110,6 +116,8 @@ class ReadyGroup:
 
 @system_message()
 class Keys:
+    """Some effects, each named by its key."""
+
     keys: list[str]
     groups: tuple[ReadyGroup, ...] = ()
     """The keys by group, which replace `keys` if the request has `full_hosts`."""
@@ -146,6 +154,7 @@ class ReadyEffects(Command[Keys]):
 @system_message()
 class Lease:
     effect: PendingEffect | None
+    """The effect that the worker may now run, or None if it has not got the lease."""
 
 
 @system_message(2, role="worker")
@@ -289,6 +298,8 @@ class ListParked(Command[ParkedRows]):
 
 @system_message()
 class Affected:
+    """The reply that says how many items a request has changed."""
+
     count: int
 
 
@@ -364,9 +375,10 @@ def retry_all_dropped(
     """Retry `total` dropped items, in as many requests as it takes. Return how many could be
     delivered."""
     retried = 0
-    for passed in range(0, total, DROPPED_PER_REQUEST):
+    for examined in range(0, total, DROPPED_PER_REQUEST):
         # Delivered items have left the list, so skip only those that could not be delivered.
-        retried += ask(request(None, skip=passed - retried)).count
+        undeliverable = examined - retried
+        retried += ask(request(None, skip=undeliverable)).count
     return retried
 
 
@@ -488,6 +500,8 @@ class KeepHold(Command[HoldPosition]):
 
 @system_message(10)
 class ReleaseHold(Command[Done]):
+    """Remove a hold, so that the cluster no longer retains events for it."""
+
     name: str
     # The audit log shows the repr of a request. This field is left out of it, since it is no part
     # of the operator's decision.
@@ -523,6 +537,8 @@ class ImportMessage(Command[Done]):
 
 @system_message(12)
 class ForgetSource(Command[Done]):
+    """Forget how far a source was imported."""
+
     name: str
 
 
@@ -552,6 +568,8 @@ class FoundSources:
     at_location: str
     """The name of the last one that was read at this location; empty if there is none."""
     sources_begun: int
+    """How many sources have been begun. The sender repeats this in `BeginSource`, which thereby
+    notices whether another source was begun in between."""
 
 
 @system_message(180, since=16)

@@ -7,19 +7,24 @@
  * It writes only values that have exactly their declared types, and that nothing else refers to. Scalars and records
  * of scalars are written here, and other values by snapshot/in_place.h. If a run has anything else, it returns None,
  * and snapshot/writer.py writes that run. The `write_` functions return 0 for such a value, or if the buffer is
- * full.
+ * full. They write at `*at`, which they advance, and not beyond `end`.
+ *
+ * A Table keeps each item in a *record*. The record's value is a small integer, an object, or a *row*, which has the
+ * fields of an instance without the instance itself (rows.h). It is 0 where an item was removed. A parameter `holds`
+ * is the set of scalar classes that a declared type allows, as HOLDS_ bits.
  */
 #include "in_place.h"
 #include "key_runs.h"
 #include "rows.h"
 
+/* How many records ahead the values are prefetched. */
 enum { OBJECTS_AHEAD = 16 };
 
 /* The declared types of a Table's keys and values. */
 struct declared {
     unsigned int keys, values;         /* sets of HOLDS_ */
     const struct message_codec *codec; /* for values that are instances; or NULL */
-    PyObject *place;                   /* for values that neither describes; or None */
+    PyObject *place;                   /* the layout (snapshot/layouts.py) of any other values; or None */
     Py_ssize_t items_max;              /* of a container inside such a value */
 };
 
@@ -53,15 +58,20 @@ static int write_instance(uint8_t **at, const uint8_t *end, const struct table *
                           const struct message_codec *codec)
 {
     PyObject *instance = object_in(record->value);
-    if (instance ? Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1 : table->rows->codec != codec)
+    if (instance && (Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1))
+        return 0;
+    if (!instance && table->rows->codec != codec)
         return 0;
     const union row_field *row = row_of(&table->items, record);
-    int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0);
+    int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0); /* the head of a short msgpack map */
     for (size_t number = 0; done && number < codec->count; number++) {
         const struct codec_field *field = &codec->fields[number];
-        done = write_name(at, end, field) &&
-               (instance ? write_field(at, end, (union row_field){*field_address(instance, field)}, FIELD_OBJECT, field->holds)
-                         : write_field(at, end, row[number], field_kind(record->value, number), field->holds));
+        if (!write_name(at, end, field))
+            return 0;
+        if (instance)
+            done = write_field(at, end, (union row_field){*field_address(instance, field)}, FIELD_OBJECT, field->holds);
+        else
+            done = write_field(at, end, row[number], field_kind(record->value, number), field->holds);
     }
     return done;
 }
@@ -95,7 +105,9 @@ PyObject *table_encode(PyObject *self, PyObject *arguments)
     uint8_t *keys = malloc(2 * (size_t)bytes_max);
     if (!keys)
         return PyErr_NoMemory();
-    uint8_t *values = keys + bytes_max, *end = values + bytes_max, *key_at = keys, *value_at = values;
+    /* The first half of the buffer is for the keys, so they end where the values begin. */
+    uint8_t *values = keys + bytes_max, *end = values + bytes_max;
+    uint8_t *key_at = keys, *value_at = values;
     int done = write_array_head(&key_at, values, count) && write_array_head(&value_at, end, count);
     for (; done && count && position < table->items.end; position++) {
         const struct record *record = &table->items.records[position];
@@ -116,6 +128,8 @@ PyObject *table_encode(PyObject *self, PyObject *arguments)
     return new_pair;
 }
 
+/* Return a list of the Table's keys, packed into *runs* of at most `run_keys` each (key_runs.h). The list becomes NULL
+ * if that fails, which ends the loop. */
 PyObject *table_key_runs(PyObject *self, PyObject *arguments)
 {
     const struct hash_table *items = items_of(self);

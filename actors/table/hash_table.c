@@ -1,5 +1,11 @@
 /* Implements the hash table of hash_table.h. Probing is linear, and at most half of the cells are in use.
  *
+ * The *records* are an array in the order of insertion. A record's *position* is its number in that array, and a
+ * removed record leaves a *hole*, whose value is 0. All records lie from `first` to before `end`. The *index* is an
+ * array of *cells*, twice as many as the capacity, which lead from a hash to a position. A table may also have a *row*
+ * of fixed size for each record. While `keeps_positions` is set, no record may move, since the rollback of a
+ * transaction may restore a removed record at its old position.
+ *
  * The hard part is growing without a pause. Rehashing ten million records at once would stall the replica for a long
  * time, so a large table prepares its *next index* in steps:
  *
@@ -11,23 +17,24 @@
  *
  * If over a third of the records are holes, the table is compacted instead of doubled. Each step then also moves its
  * batch of records down. That leaves a *gap* of holes between the moved records and the others, which travels toward
- * the end.
+ * the end:
+ *
+ *     [ moved, and in both indexes ][     gap     ][ not moved yet, and only in the current index ]
+ *                                    ^ indexed      ^ gap_end
  *
  * A small table is simply rebuilt in one step.
  *
  * Invariant: lookups use only the current index, which is always complete. The next index may be dropped at any
  * time.
  *
- * The *records* are an array in the order of insertion. A record's *position* is its place in that array, and a
- * removed record leaves a *hole*. All records lie from `first` to before `end`. The *index* is an array of *cells*,
- * twice as many as the capacity, which lead from a hash to a position. A table may also have a *row* of fixed size
- * for each record. While `keeps_positions` is set, no record may move, since a rollback may restore a removed record
- * at its old position.
+ * The sections of this file are: keys, the index, memory, growth (which includes compaction), and the changes that
+ * hash_table.h offers.
  */
 #include "operating_system.h"
 
 #include "hash_table.h"
 
+/* The cells that refer to no record. A search ends at an EMPTY cell, but goes on past a REMOVED one. */
 #define EMPTY 0u
 #define REMOVED UINT32_MAX
 #define GOLDEN_RATIO 0x9e3779b97f4a7c15
@@ -44,13 +51,13 @@ struct growth {
     uint32_t indexed;       /* the next index has exactly the records before this position */
     uint32_t gap_end;       /* compaction has left only holes from `indexed` to here */
     uint32_t steps_due;     /* the steps that have had to wait, since no record could move */
-    uint64_t forks_seen;
+    uint64_t forks_seen;    /* the value of `forks` at the last step */
 };
 
 size_t large_tables;
 uint64_t large_tables_released;
-static uint64_t secret[4];
-static uint64_t forks;
+static uint64_t secret[4]; /* random bits in each hash, so that no client can choose keys that collide */
+static uint64_t forks;     /* how often this process has forked */
 
 int hash_table_seed(void) { return fill_randomly(secret, sizeof secret); }
 
@@ -80,11 +87,11 @@ static inline uint64_t word_of(const uint8_t *bytes, size_t length)
 {
     _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the words of a key are its bytes");
     if (length >= 4) {
-        size_t second = length < 8 ? length - 4 : 4;
+        size_t high_offset = length < 8 ? length - 4 : 4;
         uint32_t low, high;
         memcpy(&low, bytes, 4);
-        memcpy(&high, bytes + second, 4);
-        return low | (uint64_t)high << 8 * second;
+        memcpy(&high, bytes + high_offset, 4);
+        return low | (uint64_t)high << (8 * high_offset);
     }
     uint64_t word = 0;
     while (length--)
@@ -92,6 +99,9 @@ static inline uint64_t word_of(const uint8_t *bytes, size_t length)
     return word;
 }
 
+/* A stored key is three words. Their last byte is the *head*, with the key's kind and its length. A short key has its
+ * bytes before the head. A long key has a pointer to its bytes, its hash and its length there, and KEY_IS_LONG in the
+ * head. */
 void make_key(struct key *key, unsigned int kind, const void *source, uint32_t length)
 {
     const uint8_t *bytes = source;
@@ -115,6 +125,8 @@ void make_key(struct key *key, unsigned int kind, const void *source, uint32_t l
     stored->words[2] = length | (uint64_t)(kind << KEY_KIND_SHIFT | KEY_IS_LONG) << 56;
 }
 
+/* Compare the last two words first. For a long key they are its hash, length and kind, so its bytes are rarely read
+ * in vain. */
 static int is_equal(const union stored_key *left, const union stored_key *right)
 {
     if (left->words[1] != right->words[1] || left->words[2] != right->words[2])
@@ -143,17 +155,22 @@ static void make_hole(struct record *record)
 
 /* The index */
 
-/* Return the part of a hash that a cell keeps, in the bits above the number of its record. */
+/* Return the *tag* of a hash: the part of it that a cell keeps. The bits of `mask` in a cell hold its record's position
+ * plus 1, and the bits above them hold the tag. */
 static uint32_t tag_of(const struct hash_table *table, uint64_t hash) { return (uint32_t)(hash >> 32) & ~table->mask; }
 
 /* Return the next record, from the cell `*at` on, whose cell matches the hash, and leave `*at` at that cell. Returns
  * NULL at an empty cell. */
 static inline struct record *candidate(const struct hash_table *table, uint64_t hash, uint32_t *at)
 {
-    for (uint32_t cell; (cell = table->cells[*at &= table->mask]) != EMPTY; ++*at)
+    for (;; ++*at) {
+        *at &= table->mask;
+        uint32_t cell = table->cells[*at];
+        if (cell == EMPTY)
+            return NULL;
         if ((cell & ~table->mask) == tag_of(table, hash) && cell != REMOVED)
             return &table->records[(cell & table->mask) - 1];
-    return NULL;
+    }
 }
 
 const struct record *hash_table_guess(const struct hash_table *table, uint64_t hash)
@@ -164,21 +181,24 @@ const struct record *hash_table_guess(const struct hash_table *table, uint64_t h
 
 struct record *hash_table_find(const struct hash_table *table, const struct key *key)
 {
-    struct record *record;
-    for (uint32_t at = (uint32_t)key->hash; table->count && (record = candidate(table, key->hash, &at)); at++)
-        if (is_equal(&record->key, &key->stored))
+    if (!table->count)
+        return NULL; /* it may have no cells at all */
+    for (uint32_t at = (uint32_t)key->hash;; at++) {
+        struct record *record = candidate(table, key->hash, &at);
+        if (!record || is_equal(&record->key, &key->stored))
             return record;
-    return NULL;
+    }
 }
 
-/* Enter the record at the position `number` into the index. A cell holds that position plus 1, since 0 means EMPTY. */
-static void add_cell(struct hash_table *table, uint64_t hash, uint32_t number)
+/* Enter the record at this position into the index. A cell holds that position plus 1, since 0 means EMPTY. */
+static void add_cell(struct hash_table *table, uint64_t hash, uint32_t position)
 {
     uint32_t at = (uint32_t)hash & table->mask;
     while (table->cells[at] != EMPTY && table->cells[at] != REMOVED)
         at = (at + 1) & table->mask;
-    table->used_cells += table->cells[at] == EMPTY;
-    table->cells[at] = tag_of(table, hash) | (number + 1);
+    if (table->cells[at] == EMPTY) /* a REMOVED cell is counted already */
+        table->used_cells++;
+    table->cells[at] = tag_of(table, hash) | (position + 1);
 }
 
 /* Return the cell that refers to a record of the table. */
@@ -221,11 +241,13 @@ static size_t bytes_for(const struct hash_table *table, size_t capacity)
 
 static int is_mapped(const struct hash_table *table) { return bytes_for(table, capacity_of(table)) >= HUGE_PAGE_BYTES; }
 
-/* Update the global counters before a table frees or replaces its memory. */
+/* Update the global counters of hash_table.h before a table frees or replaces its memory. */
 static void count_release(const struct hash_table *table)
 {
-    large_tables -= is_large(table);
-    large_tables_released += is_large(table);
+    if (is_large(table)) {
+        large_tables--;
+        large_tables_released++;
+    }
 }
 
 static void *map_array(size_t bytes)
@@ -261,14 +283,16 @@ static int allocate(struct hash_table *table, size_t capacity)
             return 0;
         }
     } else {
-        if (!(made.records = allocate_aligned(sizeof(struct record), bytes_for(&made, capacity))))
+        made.records = allocate_aligned(sizeof(struct record), bytes_for(&made, capacity));
+        if (!made.records)
             return 0;
         memset(made.records, 0, bytes_for(&made, capacity));
         made.rows = (char *)(made.records + capacity);
         made.cells = (uint32_t *)(made.rows + capacity * made.row_bytes);
     }
     *table = made;
-    large_tables += is_large(table);
+    if (is_large(table))
+        large_tables++;
     return 1;
 }
 
@@ -366,6 +390,7 @@ static int is_in_gap(const struct hash_table *table, uint32_t position)
     return table->growth && table->growth->indexed <= position && position < table->growth->gap_end;
 }
 
+/* Free the next index, if there is one. This abandons a growth that is not complete. */
 static void end_growth(struct hash_table *table)
 {
     if (!table->growth)
@@ -380,14 +405,16 @@ static void switch_index(struct hash_table *table)
 {
     count_release(table);
     struct hash_table next = table->growth->next;
-    table->growth->next = *table;
+    table->growth->next = *table; /* so that `end_growth` frees the old cells */
     table->cells = next.cells;
     table->mask = next.mask;
     table->used_cells = next.used_cells;
-    large_tables += is_large(table);
+    if (is_large(table))
+        large_tables++;
     end_growth(table);
 }
 
+/* Move a record and its row down into a hole, and correct its cell in the current index. */
 static void move_record(struct hash_table *table, uint64_t hash, uint32_t from, uint32_t to)
 {
     struct record *source = &table->records[from], *target = &table->records[to];
@@ -420,11 +447,14 @@ static int compact_batch(struct hash_table *table)
         return 0;
     }
     uint64_t hashes[INDEX_BATCH];
-    uint32_t positions[INDEX_BATCH], count = 0, at = growth->gap_end > table->first ? growth->gap_end : table->first;
+    uint32_t positions[INDEX_BATCH], count = 0;
+    /* Collect the records that follow the gap, and prefetch their cells in both indexes. */
+    uint32_t at = growth->gap_end > table->first ? growth->gap_end : table->first;
     for (uint32_t left = INDEX_BATCH; left && at < table->end; left--, at++) {
         if (!table->records[at].value)
             continue;
-        uint64_t hash = hashes[count] = hash_of(&table->records[at].key);
+        uint64_t hash = hash_of(&table->records[at].key);
+        hashes[count] = hash;
         positions[count++] = at;
         __builtin_prefetch(&table->cells[hash & table->mask]);
         __builtin_prefetch(&growth->next.cells[hash & growth->next.mask]);
@@ -434,17 +464,18 @@ static int compact_batch(struct hash_table *table)
             move_record(table, hashes[number], positions[number], growth->indexed);
         add_cell(&growth->next, hashes[number], growth->indexed++);
     }
-    /* Once the gap has reached the end, cut it off, shrink the mappings, and switch to the next index. */
-    if ((growth->gap_end = at) < table->end)
+    growth->gap_end = at;
+    if (growth->gap_end < table->end)
         return 0;
+    /* The gap has reached the end. Cut it off, shrink the mappings, and switch to the next index. */
     if (table->end > growth->indexed)
         table->end = growth->indexed;
     if (!table->count)
         table->first = table->end;
-    size_t capacity = capacity_of(table), kept = capacity_of(&growth->next);
-    (void)remap_pages(table->records, capacity * sizeof(struct record), kept * sizeof(struct record));
+    size_t capacity = capacity_of(table), new_capacity = capacity_of(&growth->next);
+    (void)remap_pages(table->records, capacity * sizeof(struct record), new_capacity * sizeof(struct record));
     if (table->row_bytes)
-        (void)remap_pages(table->rows, capacity * table->row_bytes, kept * table->row_bytes);
+        (void)remap_pages(table->rows, capacity * table->row_bytes, new_capacity * table->row_bytes);
     switch_index(table);
     return 1;
 }
@@ -466,6 +497,7 @@ static void retouch_after_fork(struct hash_table *table)
     growth->forks_seen = forks;
 }
 
+/* Write to one more page of the next index without changing it, to take its page fault now. */
 static void touch_next_page(struct growth *growth)
 {
     volatile uint32_t *cell = &growth->next.cells[growth->touched_bytes / sizeof(uint32_t)];
@@ -495,12 +527,17 @@ static void advance_growth(struct hash_table *table)
 /* Take all steps that are left. Returns 0 if the table has no more room than before. */
 static int finish_growth(struct hash_table *table)
 {
-    if (!table->growth && !(is_crowded(capacity_of(table), table->count) && start_growth(table)))
-        return 0;
+    if (!table->growth) {
+        /* Only a doubling is begun this late. A table that is full of holes is left to `rebuild`. */
+        if (!is_crowded(capacity_of(table), table->count) || !start_growth(table))
+            return 0;
+    }
     while (is_compacting(table) && !table->keeps_positions)
         if (compact_batch(table))
             return 1;
-    if (!table->growth || is_compacting(table) || !double_arrays(table))
+    if (!table->growth || is_compacting(table))
+        return 0; /* the compaction was abandoned, or may not move records now */
+    if (!double_arrays(table))
         return 0;
     struct growth *growth = table->growth;
     growth->next.records = table->records;
@@ -513,24 +550,27 @@ static int finish_growth(struct hash_table *table)
 /* In one step, make room for half as many records again, and close the holes unless positions are kept. */
 static int rebuild(struct hash_table *table, uint32_t row_bytes)
 {
-    size_t keeps = table->keeps_positions, needed = keeps ? table->end : table->count;
-    size_t capacity = keeps ? capacity_of(table) : RECORDS_MIN;
+    size_t keeps_positions = table->keeps_positions;
+    size_t needed = keeps_positions ? table->end : table->count;
+    size_t capacity = keeps_positions ? capacity_of(table) : RECORDS_MIN;
     while (is_crowded(capacity, needed))
         capacity *= 2;
     struct hash_table rebuilt = {
-        .count = table->count, .row_bytes = row_bytes, .keeps_positions = keeps,
-        .has_kept_holes = keeps, .changes = table->changes};
+        .count = table->count, .row_bytes = row_bytes, .keeps_positions = keeps_positions,
+        .has_kept_holes = keeps_positions, .changes = table->changes};
     if (capacity > RECORDS_MAX)
         return 0;
     end_growth(table);
-    /* Copying the records to fresh pages would take most of the time in page faults. */
+    /* If the size stays the same, reuse the memory. Copying the records to fresh pages would take most of the time in
+     * page faults. */
     int is_in_place = is_mapped(table) && capacity == capacity_of(table) && row_bytes == table->row_bytes;
     if (is_in_place) {
         rebuilt.records = table->records;
         rebuilt.rows = table->rows;
         rebuilt.cells = memset(table->cells, 0, cells_bytes(capacity));
         rebuilt.mask = table->mask;
-        large_tables_released += is_large(table);
+        if (is_large(table))
+            large_tables_released++;
     } else if (!allocate(&rebuilt, capacity)) {
         return 0;
     }
@@ -538,7 +578,7 @@ static int rebuild(struct hash_table *table, uint32_t row_bytes)
         struct record *source = &table->records[at];
         if (!source->value)
             continue;
-        struct record *target = &rebuilt.records[keeps ? at : rebuilt.end++];
+        struct record *target = &rebuilt.records[keeps_positions ? at : rebuilt.end++];
         if (target == source)
             continue;
         *target = *source;
@@ -547,7 +587,7 @@ static int rebuild(struct hash_table *table, uint32_t row_bytes)
         if (is_in_place)
             memset(source, 0, sizeof *source);
     }
-    if (keeps) {
+    if (keeps_positions) {
         rebuilt.first = table->first;
         rebuilt.end = table->end;
     }
@@ -572,7 +612,7 @@ static struct hash_table *next_index(const struct hash_table *table, size_t posi
 static inline void index_record(struct hash_table *table, uint64_t hash, uint32_t position)
 {
     add_cell(table, hash, position);
-    if (is_in_gap(table, position))
+    if (is_in_gap(table, position)) /* the gap may hold only holes, so it now ends before this record */
         table->growth->gap_end = position;
     struct hash_table *next = next_index(table, position);
     if (!next)
@@ -602,7 +642,9 @@ int hash_table_append(struct hash_table *table, const struct key *key, uint64_t 
     index_record(table, key->hash, table->end++);
     table->count++;
     table->changes++;
-    if (table->growth || (is_nearly_full(table, capacity_of(table) / 8 + lead) && start_growth(table))) {
+    if (!table->growth && is_nearly_full(table, capacity_of(table) / 8 + lead))
+        (void)start_growth(table);
+    if (table->growth) {
         table->growth->steps_due++;
         advance_growth(table);
     }
@@ -620,9 +662,12 @@ void hash_table_remove(struct hash_table *table, struct record *record)
     table->count--;
     table->changes++;
     /* Move both bounds inward past the holes. The gap of a compaction is skipped in one step. */
-    while (table->end > table->first && !table->records[table->end - 1].value)
-        table->end = is_in_gap(table, table->end - 1) && table->first < table->growth->indexed ? table->growth->indexed
-                                                                                               : table->end - 1;
+    while (table->end > table->first && !table->records[table->end - 1].value) {
+        if (is_in_gap(table, table->end - 1) && table->first < table->growth->indexed)
+            table->end = table->growth->indexed;
+        else
+            table->end--;
+    }
     while (table->first < table->end && !table->records[table->first].value)
         table->first = is_in_gap(table, table->first) ? table->growth->gap_end : table->first + 1;
 }
@@ -630,7 +675,9 @@ void hash_table_remove(struct hash_table *table, struct record *record)
 int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t position)
 {
     struct record record = {value, key->stored};
-    if ((table->used_cells == capacity_of(table) && !make_room(table)) || !own_key(&record.key))
+    if (table->used_cells == capacity_of(table) && !make_room(table))
+        return 0;
+    if (!own_key(&record.key))
         return 0;
     table->records[position] = record;
     index_record(table, key->hash, position);
@@ -645,8 +692,10 @@ int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t
 
 void hash_table_release_positions(struct hash_table *table, int is_commit)
 {
-    /* A table that both loses and gains keys in each transaction would otherwise fill up within one, and grow twice.
-     * A rollback leaves that to the next commit, so that it takes constant time. */
+    /* A commit makes room as soon as the table is 15/16 full. A table that both loses and gains keys in each
+     * transaction would otherwise fill up within a transaction. It would then be rebuilt twice: once with its holes,
+     * since no record may move, and once more here to close them. A rollback leaves the making of room to the next
+     * commit, so that it takes constant time. */
     table->keeps_positions = 0;
     if (is_commit)
         advance_growth(table);
@@ -658,7 +707,8 @@ void hash_table_release_positions(struct hash_table *table, int is_commit)
 
 void hash_table_shrink(struct hash_table *table)
 {
-    if (is_mapped(table) && table->count < capacity_of(table) / 16) /* so the copy fits even when memory is full */
+    /* Rebuilding makes a copy. With so few records, that copy is small enough to fit even when memory is short. */
+    if (is_mapped(table) && table->count < capacity_of(table) / 16)
         (void)rebuild(table, table->row_bytes);
 }
 
@@ -672,7 +722,9 @@ int hash_table_copy(struct hash_table *copy, const struct hash_table *table)
     memcpy(copy->records, table->records, table->end * sizeof *table->records);
     copy->count = table->count;
     copy->used_cells = table->used_cells;
-    for (copy->first = copy->end = table->first; copy->end < table->end; copy->end++) {
+    /* `end` passes a record only once the copy owns its key, so that clearing the copy frees none of the original's. */
+    copy->first = table->first;
+    for (copy->end = table->first; copy->end < table->end; copy->end++) {
         if (!own_key(&copy->records[copy->end].key)) {
             hash_table_clear(copy);
             return 0;

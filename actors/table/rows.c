@@ -1,5 +1,8 @@
 /* Packs the values of a large Table into rows, and unpacks them when they are read. rows.h explains rows.
  *
+ * A *row* holds the fields of a value beside its record, in place of an instance. All rows of a Table belong to one
+ * class, whose *codec* lists its fields. An object's *owner number* says which actor holds it (owners.h).
+ *
  * A ring keeps the positions of the 32 values that were unpacked or written last. Each new one pushes the oldest
  * out, which is then packed if nothing else refers to it. The emptied instance is reused for the row that is being
  * unpacked, so a read allocates no instance. A value that was still in use when it left the ring stays an object,
@@ -17,8 +20,8 @@
 enum { ROWS_MIN = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
 
 /* Turn the value at this position into a row. Returns its instance, without fields, as a new reference. Returns NULL
- * if the value has to stay an object: it is of another class, has another reference, or has a field that is not a
- * scalar. */
+ * if the value has to stay an object: it is of another class, has another reference, has another owner than the
+ * Table, or has a field that is not a scalar. */
 static PyObject *pack(struct table *table, uint32_t position)
 {
     if (position < table->items.first || position >= table->items.end)
@@ -38,10 +41,12 @@ static PyObject *pack(struct table *table, uint32_t position)
         if (!kind)
             return NULL;
         int stays_object = 1;
-        if (kind == HOLDS_INT)
-            row[at].integer = PyLong_AsLongLongAndOverflow(field, &stays_object);
-        else if (kind == HOLDS_FLOAT) /* lists and tuples compare a NaN by its identity */
-            stays_object = isnan(row[at].real = PyFloat_AsDouble(field));
+        if (kind == HOLDS_INT) {
+            row[at].integer = PyLong_AsLongLongAndOverflow(field, &stays_object); /* it stays one if it overflows */
+        } else if (kind == HOLDS_FLOAT) {
+            row[at].real = PyFloat_AsDouble(field);
+            stays_object = isnan(row[at].real); /* lists and tuples compare a NaN by its identity */
+        }
         if (stays_object)
             row[at].object = field;
         else
@@ -80,14 +85,19 @@ static int unpack(struct table *table, struct record *record, PyObject *new_empt
         if (kind == FIELD_OBJECT)
             continue;
         PyObject *new_number = kind == FIELD_INT ? PyLong_FromLongLong(row[at].integer) : PyFloat_FromDouble(row[at].real);
-        if (!(*field_address(instance, &codec->fields[at]) = new_number))
+        *field_address(instance, &codec->fields[at]) = new_number;
+        if (!new_number)
             Py_CLEAR(instance);
     }
     if (!instance)
         return 0;
-    for (size_t at = 0; at < codec->count; at++)
-        if (field_kind(record->value, at) == FIELD_OBJECT) /* `pack` will read its class */
-            __builtin_prefetch(*field_address(instance, &codec->fields[at]) = row[at].object);
+    /* Nothing can fail any more, so the row's references now pass to the instance. */
+    for (size_t at = 0; at < codec->count; at++) {
+        if (field_kind(record->value, at) != FIELD_OBJECT)
+            continue;
+        *field_address(instance, &codec->fields[at]) = row[at].object;
+        __builtin_prefetch(row[at].object); /* `pack` will read its class */
+    }
     set_owner(instance, owner_number(table));
     record->value = (uintptr_t)instance;
     table->rows->count--;
@@ -97,8 +107,9 @@ static int unpack(struct table *table, struct record *record, PyObject *new_empt
 /* Put a record into the ring, and pack the oldest one there. Returns what `pack` returns. */
 static PyObject *rotate_recent(struct table *table, const struct record *record)
 {
-    uint32_t *recent = &table->rows->recent[table->rows->next_recent++ % ROWS_RECENT], oldest = *recent;
-    *recent = (uint32_t)(record - table->items.records);
+    uint32_t *slot = &table->rows->recent[table->rows->next_recent++ % ROWS_RECENT];
+    uint32_t oldest = *slot;
+    *slot = (uint32_t)(record - table->items.records);
     return pack(table, oldest);
 }
 
@@ -106,7 +117,8 @@ static PyObject *rotate_recent(struct table *table, const struct record *record)
 static void sweep(struct table *table)
 {
     struct rows *rows = table->rows;
-    if (table->objects - rows->count <= ROWS_RECENT + table->objects / SWEEP_FROM_ONE_IN)
+    size_t unpacked = table->objects - rows->count; /* `objects` includes the rows */
+    if (unpacked <= ROWS_RECENT + table->objects / SWEEP_FROM_ONE_IN)
         return;
     if (rows->sweep < table->items.first || rows->sweep >= table->items.end)
         rows->sweep = table->items.first;

@@ -12,6 +12,9 @@
  * A value's word has its lowest bit set if it is an integer, which the other 63 bits then hold. The word 0 marks a
  * *hole*, which a removed record has left. A *row* holds the fields of a value inside the table, in place of an
  * object.
+ *
+ * A Table has a *shape*, which is its declared type, while it is in the state. `objects` counts its values that are
+ * references or rows. A variable whose name begins with `new_` holds a reference that has to be released or returned.
  */
 #include "table.h"
 
@@ -50,8 +53,9 @@ static inline int key_of(PyObject *object, struct key *key, PyObject **new_text)
             return 1;
         }
         kind = KEY_LARGE_INT;
-        bytes = (*new_text = PyNumber_ToBase(object, 16)) ? PyUnicode_AsUTF8AndSize(*new_text, &length) : NULL;
-        length = bytes ? length + 1 : 0; /* with its zero */
+        *new_text = PyNumber_ToBase(object, 16);
+        bytes = *new_text ? PyUnicode_AsUTF8AndSize(*new_text, &length) : NULL;
+        length = bytes ? length + 1 : 0; /* the key includes the final zero, which `key_object` needs for parsing */
     } else {
         return 0;
     }
@@ -74,7 +78,7 @@ PyObject *key_object(const union stored_key *key)
         return PyBytes_FromStringAndSize(bytes, (Py_ssize_t)length);
     case KEY_INT:
         return PyLong_FromLongLong((int64_t)key->words[0]);
-    default:
+    default: /* KEY_LARGE_INT */
         return PyLong_FromString(bytes, NULL, 16);
     }
 }
@@ -95,7 +99,9 @@ static uint64_t keep_value(PyObject *self, PyObject *object)
 
 static void release_value(PyObject *self, uint64_t value)
 {
-    ((struct table *)self)->objects -= !(value & 1);
+    int is_integer = value & 1;
+    if (!is_integer)
+        ((struct table *)self)->objects--;
     Py_XDECREF(object_in(value));
 }
 
@@ -108,6 +114,7 @@ static uint64_t take_value(PyObject *self, const struct record *record)
     return record->value;
 }
 
+/* Return a new reference to a record's value. */
 static inline PyObject *value_object(PyObject *self, struct record *record)
 {
     struct table *table = (struct table *)self;
@@ -133,6 +140,8 @@ static struct record *find(PyObject *self, PyObject *object)
     return record;
 }
 
+/* Raise KeyError, unless the lookup has raised already. The key is wrapped, so that a tuple is not taken for the
+ * exception's arguments. */
 static PyObject *raise_missing(PyObject *key)
 {
     PyObject *new_arguments = PyErr_Occurred() ? NULL : PyTuple_Pack(1, key);
@@ -154,6 +163,8 @@ PyObject *table_reference(PyObject *table, PyObject *key)
     return record ? object_in(record->value) : NULL;
 }
 
+/* `note_lookup` records by which key a command has reached a value, so that the value can be found again without a
+ * search of the whole Table (used_items.h). */
 static PyObject *table_subscript(PyObject *self, PyObject *key)
 {
     PyObject *new_value = table_value(self, key);
@@ -161,7 +172,12 @@ static PyObject *table_subscript(PyObject *self, PyObject *key)
     return new_value ? new_value : raise_missing(key);
 }
 
-static int table_contains(PyObject *self, PyObject *key) { return find(self, key) ? 1 : PyErr_Occurred() ? -1 : 0; }
+static int table_contains(PyObject *self, PyObject *key)
+{
+    if (find(self, key))
+        return 1;
+    return PyErr_Occurred() ? -1 : 0;
+}
 
 static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
 {
@@ -169,7 +185,9 @@ static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_
         return PyErr_Format(PyExc_TypeError, "get takes a key, and may take a default");
     PyObject *new_value = table_value(self, arguments[0]);
     note_lookup(self, arguments[0], 0, new_value);
-    return new_value || PyErr_Occurred() ? new_value : Py_NewRef(count == 2 ? arguments[1] : Py_None);
+    if (new_value || PyErr_Occurred())
+        return new_value;
+    return Py_NewRef(count == 2 ? arguments[1] : Py_None);
 }
 
 static int remove_record(PyObject *self, PyObject *key, struct record *record)
@@ -194,7 +212,7 @@ static int remove_key(PyObject *self, PyObject *key)
 
 static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    if (names || count < 1 || count > 2) {
+    if (names || count < 1 || count > 2) { /* leave keyword arguments and wrong calls to Python */
         PyObject *new_method = PyObject_GetAttrString(self, "_pop_by_names");
         PyObject *new_value = new_method ? PyObject_Vectorcall(new_method, arguments, (size_t)count, names) : NULL;
         Py_XDECREF(new_method);
@@ -219,11 +237,11 @@ static int set_value(PyObject *self, PyObject *key_object, const struct key *key
         return 0;
     uint64_t value = keep_value(self, object);
     if (record) {
-        uint64_t before = take_value(self, record);
+        uint64_t old_value = take_value(self, record);
         record->value = value;
         if (table->rows)
             rows_written(table, record);
-        release_value(self, before);
+        release_value(self, old_value);
     } else if (!hash_table_append(&table->items, key, value)) {
         release_value(self, value);
         PyErr_NoMemory();
@@ -236,30 +254,32 @@ static int set_value(PyObject *self, PyObject *key_object, const struct key *key
     return 1;
 }
 
-static int table_assign(PyObject *self, PyObject *object, PyObject *value)
+static int table_assign(PyObject *self, PyObject *key_object, PyObject *value)
 {
     if (!value)
-        return remove_key(self, object) ? 0 : -1;
+        return remove_key(self, key_object) ? 0 : -1;
     struct key key;
     PyObject *new_text = NULL;
-    int is_key = key_of(object, &key, &new_text);
+    int is_key = key_of(key_object, &key, &new_text);
     if (!is_key)
         PyErr_SetString(PyExc_TypeError, "the key of a Table is an int, bytes, or a str that UTF-8 can hold");
-    int done = is_key > 0 && set_value(self, object, &key, value);
+    int done = is_key > 0 && set_value(self, key_object, &key, value);
     Py_XDECREF(new_text);
     return done ? 0 : -1;
 }
 
-int table_restore(PyObject *self, PyObject *object, PyObject *value, uint32_t position)
+int table_restore(PyObject *self, PyObject *key_object, PyObject *value, uint32_t position)
 {
     struct key key;
     PyObject *new_text = NULL;
-    uint64_t kept = key_of(object, &key, &new_text) > 0 ? keep_value(self, value) : 0;
-    int done = kept && hash_table_restore(items_of(self), &key, kept, position);
+    uint64_t word = key_of(key_object, &key, &new_text) > 0 ? keep_value(self, value) : 0;
+    int done = word && hash_table_restore(items_of(self), &key, word, position);
     Py_XDECREF(new_text);
-    if (kept && !done)
-        release_value(self, kept);
-    return done || PyErr_NoMemory();
+    if (word && !done)
+        release_value(self, word);
+    if (!done)
+        PyErr_NoMemory();
+    return done;
 }
 
 void table_swap(PyObject *self, PyObject *other)
@@ -336,20 +356,22 @@ static int table_traverse(PyObject *self, visitproc visit, void *arg)
     return 0;
 }
 
+/* Empty the Table without logging it. The records are detached before their values are released, since a release may
+ * run code that uses the Table. */
 static int table_clear(PyObject *self)
 {
     struct table *table = (struct table *)self;
-    struct hash_table before = table->items;
-    for (uint32_t at = before.first; table->rows && at < before.end; at++)
-        take_value(self, &before.records[at]);
+    struct hash_table detached = table->items;
+    for (uint32_t at = detached.first; table->rows && at < detached.end; at++)
+        take_value(self, &detached.records[at]);
     PyObject *codec = table->rows ? (PyObject *)table->rows->codec : NULL;
     free(table->rows);
     table->rows = NULL;
-    table->items = (struct hash_table){.changes = before.changes + (before.count != 0)};
+    table->items = (struct hash_table){.changes = detached.changes + (detached.count != 0)};
     table->objects = 0;
-    for (uint32_t at = before.first; at < before.end; at++)
-        Py_XDECREF(object_in(before.records[at].value));
-    hash_table_clear(&before);
+    for (uint32_t at = detached.first; at < detached.end; at++)
+        Py_XDECREF(object_in(detached.records[at].value));
+    hash_table_clear(&detached);
     Py_XDECREF(codec);
     return 0;
 }
@@ -359,7 +381,7 @@ static PyObject *table_clear_method(PyObject *self, PyObject *unused)
     (void)unused;
     if (!is_logged(self))
         table_clear(self);
-    else if (items_of(self)->count && !log_table_clear(self))
+    else if (items_of(self)->count && !log_table_clear(self)) /* which also empties the Table */
         return NULL;
     Py_RETURN_NONE;
 }
@@ -375,25 +397,28 @@ static void table_dealloc(PyObject *self)
 /* Iteration */
 
 /* An iterator over a Table. `changes` is the table's count of added and removed keys when the loop began. `step` is
- * 1, or -1 to go backward, and `part` is KEYS, VALUES, ITEMS or POSITIONS. */
+ * 1, or -1 to go backward, and `yields` is KEYS, VALUES, ITEMS or POSITIONS. */
 struct iterator {
     PyObject_HEAD
     PyObject *table; /* NULL: it has ended */
     uint64_t changes;
     int64_t at; /* the position of the next record */
-    int step, part;
+    int step, yields;
 };
 
-static PyObject *iterator_over(PyObject *table, int part, int backwards, uint32_t position)
+static PyObject *iterator_over(PyObject *table, int yields, int backwards, uint32_t position)
 {
     struct iterator *iterator = new_instance(table_iterator_type);
     if (iterator) {
         const struct hash_table *items = items_of(table);
         iterator->table = Py_NewRef(table);
         iterator->changes = items->changes;
-        iterator->at = backwards ? (int64_t)items->end - 1 : position > items->first ? position : items->first;
+        if (backwards)
+            iterator->at = (int64_t)items->end - 1;
+        else
+            iterator->at = position > items->first ? position : items->first;
         iterator->step = backwards ? -1 : 1;
-        iterator->part = part;
+        iterator->yields = yields;
     }
     return (PyObject *)iterator;
 }
@@ -402,11 +427,11 @@ static PyObject *table_iter(PyObject *self) { return iterator_over(self, KEYS, 0
 
 static PyObject *table_walk(PyObject *self, PyObject *arguments)
 {
-    int part, backwards;
+    int yields, backwards;
     unsigned int position = 0;
-    if (!PyArg_ParseTuple(arguments, "ip|I", &part, &backwards, &position))
+    if (!PyArg_ParseTuple(arguments, "ip|I", &yields, &backwards, &position))
         return NULL;
-    return iterator_over(self, part, backwards, position);
+    return iterator_over(self, yields, backwards, position);
 }
 
 static PyObject *iterator_next(PyObject *self)
@@ -423,12 +448,12 @@ static PyObject *iterator_next(PyObject *self)
         iterator->at += iterator->step;
         if (!record->value)
             continue;
-        if (iterator->part == VALUES)
+        if (iterator->yields == VALUES)
             return value_object(iterator->table, record);
-        if (iterator->part == POSITIONS)
+        if (iterator->yields == POSITIONS)
             return PyLong_FromSsize_t(record - items->records);
         PyObject *new_key = key_object(&record->key);
-        if (!new_key || iterator->part == KEYS)
+        if (!new_key || iterator->yields == KEYS)
             return new_key;
         PyObject *new_value = value_object(iterator->table, record);
         PyObject *new_item = new_value ? PyTuple_Pack(2, new_key, new_value) : NULL;
