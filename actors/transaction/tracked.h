@@ -124,6 +124,11 @@ int add_random_draws(PyObject *module);
 
 /* tracked_deque.c */
 
+/* Raise the TypeError for wrong arguments to a method, by passing them to the Python method of this name, which has
+ * the right signature (signatures.py). Returns NULL. */
+PyObject *refuse_arguments(PyObject *self, const char *signature, PyObject *const *arguments, Py_ssize_t count, PyObject *names);
+/* Return whether a method has got exactly the expected number of arguments, and none by name. */
+static inline int is_called_with(Py_ssize_t expected, Py_ssize_t count, PyObject *names) { return count == expected && (!names || !Py_SIZE(names)); }
 PyObject *new_deque_class(struct shape *shape);
 /* Like a list's, the range of a pending change follows the shifts of its items. */
 extern const struct splice_kinds deque_kinds;

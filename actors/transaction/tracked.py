@@ -212,8 +212,8 @@ def _keeping_order(name: str) -> Callable[..., Any]:
     """Wrap a method that makes a new set, so that the result inherits the order of a stored set."""
     method, only_removes = getattr(set, name), name in ("__and__", "intersection")
 
-    def make(self: set[Any], /, *others: Any) -> Any:
-        result = method(self, *others)
+    def make(self: set[Any], /, *others: Any, **named: Any) -> Any:
+        result = method(self, *others, **named)  # It raises the built-in error for a keyword.
         order = _native.known_order(self)
         if type(result) is not set or order is None or not _native.keeps_local_orders():
             return result

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Self, SupportsIndex, cast
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..undeclared.tracking.bare_values import refuse_attributes
+from .signatures import signature_of
 
 NEW_COUNTERS: set[type | None] = {Counter}
 """The classes of a Counter that no commit has stored yet. shapes.py adds the one of savepoint.c."""
@@ -48,6 +49,18 @@ class Deque(deque[Any]):
     if TYPE_CHECKING:
 
         def _splice(self, at: int, removed: int, items: list[Any], /) -> None: ...
+
+    @signature_of("Deque.append")
+    def _append_signature(self, item: Any, /) -> None: ...
+
+    @signature_of("Deque.appendleft")
+    def _appendleft_signature(self, item: Any, /) -> None: ...
+
+    @signature_of("Deque.pop")
+    def _pop_signature(self) -> None: ...
+
+    @signature_of("Deque.popleft")
+    def _popleft_signature(self) -> None: ...
 
     def _position(self, at: SupportsIndex) -> int:
         self[at]  # This raises what a deque raises for a bad index.

@@ -12,6 +12,8 @@
  */
 #include "tracked.h"
 
+#define FAST(function) ((PyCFunction)(void (*)(void))(function))
+
 /* `slice_of` reads up to this many items, or up to this fraction of the deque, by index. */
 enum { INDEXED_MAX = 64 };
 
@@ -188,19 +190,43 @@ static PyObject *append_at(PyObject *self, PyObject *item, int is_left)
     return call_plain(self, is_left ? plain_appendleft : plain_append, item) ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *deque_pop(PyObject *self, PyObject *Py_UNUSED(unused)) { return pop_at(self, 0); }
-static PyObject *deque_popleft(PyObject *self, PyObject *Py_UNUSED(unused)) { return pop_at(self, 1); }
-static PyObject *deque_append(PyObject *self, PyObject *item) { return append_at(self, item, 0); }
-static PyObject *deque_appendleft(PyObject *self, PyObject *item) { return append_at(self, item, 1); }
+PyObject *refuse_arguments(PyObject *self, const char *signature, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    PyObject *new_method = PyObject_GetAttrString(self, signature);
+    if (new_method)
+        Py_XDECREF(PyObject_Vectorcall(new_method, arguments, (size_t)count, names));
+    Py_XDECREF(new_method);
+    return NULL;
+}
+
+static PyObject *deque_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    return is_called_with(0, count, names) ? pop_at(self, 0) : refuse_arguments(self, "_pop_signature", arguments, count, names);
+}
+
+static PyObject *deque_popleft(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    return is_called_with(0, count, names) ? pop_at(self, 1) : refuse_arguments(self, "_popleft_signature", arguments, count, names);
+}
+
+static PyObject *deque_append(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    return is_called_with(1, count, names) ? append_at(self, arguments[0], 0) : refuse_arguments(self, "_append_signature", arguments, count, names);
+}
+
+static PyObject *deque_appendleft(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    return is_called_with(1, count, names) ? append_at(self, arguments[0], 1) : refuse_arguments(self, "_appendleft_signature", arguments, count, names);
+}
 
 PyObject *new_deque_class(struct shape *shape)
 {
     static const PyMethodDef methods[] = {
         {"_splice", deque_splice, METH_VARARGS, "(index, how many items to remove, list of items to insert)"},
-        {"pop", deque_pop, METH_NOARGS, NULL},
-        {"popleft", deque_popleft, METH_NOARGS, NULL},
-        {"append", deque_append, METH_O, NULL},
-        {"appendleft", deque_appendleft, METH_O, NULL},
+        {"pop", FAST(deque_pop), METH_FASTCALL | METH_KEYWORDS, NULL},
+        {"popleft", FAST(deque_popleft), METH_FASTCALL | METH_KEYWORDS, NULL},
+        {"append", FAST(deque_append), METH_FASTCALL | METH_KEYWORDS, NULL},
+        {"appendleft", FAST(deque_appendleft), METH_FASTCALL | METH_KEYWORDS, NULL},
         {NULL, NULL, 0, NULL},
     };
     PyType_Slot slots[4] = {{0, NULL}};

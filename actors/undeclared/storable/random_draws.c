@@ -9,6 +9,8 @@
  */
 #include "graph.h"
 
+#define FAST(function) ((PyCFunction)(void (*)(void))(function))
+
 /* WORDS and MIDDLE are the parameters n and m of MT19937. */
 enum { WORDS = 624, MIDDLE = 397, WORD_BYTES = 4, WORD_BITS = 32 };
 
@@ -80,8 +82,10 @@ static int draw_words(PyObject *generator, uint32_t *drawn, size_t count)
 }
 
 /* Join the upper 27 bits of one word and the upper 26 of the next into the 53 bits of a float, as CPython does. */
-static PyObject *draw_float(PyObject *self, PyObject *Py_UNUSED(unused))
+static PyObject *draw_float(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
+    if (!is_called_with(0, count, names))
+        return refuse_arguments(self, "_random_signature", arguments, count, names);
     uint32_t words[2];
     if (!draw_words(self, words, 2))
         return NULL;
@@ -89,12 +93,14 @@ static PyObject *draw_float(PyObject *self, PyObject *Py_UNUSED(unused))
 }
 
 /* Draw up to 32 bits. Any other argument is left to Python. */
-static PyObject *draw_bits(PyObject *self, PyObject *count)
+static PyObject *draw_bits(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
+    if (!is_called_with(1, count, names))
+        return refuse_arguments(self, "_getrandbits_signature", arguments, count, names);
     int overflows;
-    long bits = PyLong_CheckExact(count) ? PyLong_AsLongAndOverflow(count, &overflows) : 0;
+    long bits = PyLong_CheckExact(arguments[0]) ? PyLong_AsLongAndOverflow(arguments[0], &overflows) : 0;
     if (bits < 1 || bits > WORD_BITS)
-        return PyObject_CallMethod(self, "_draw_many_bits", "(O)", count);
+        return PyObject_CallMethod(self, "_draw_many_bits", "(O)", arguments[0]);
     uint32_t word;
     return draw_words(self, &word, 1) ? PyLong_FromUnsignedLong(word >> (WORD_BITS - bits)) : NULL;
 }
@@ -102,8 +108,8 @@ static PyObject *draw_bits(PyObject *self, PyObject *count)
 static PyObject *add_draws(PyObject *Py_UNUSED(module), PyObject *class)
 {
     static PyMethodDef methods[] = {
-        {"random", draw_float, METH_NOARGS, "Draw a float from 0 up to 1, as a Random does."},
-        {"getrandbits", draw_bits, METH_O, "Draw an int with so many random bits, as a Random does."},
+        {"random", FAST(draw_float), METH_FASTCALL | METH_KEYWORDS, "Draw a float from 0 up to 1, as a Random does."},
+        {"getrandbits", FAST(draw_bits), METH_FASTCALL | METH_KEYWORDS, "Draw an int with so many random bits, as a Random does."},
     };
     if (!PyType_Check(class) || !((PyTypeObject *)class)->tp_dictoffset)
         return PyErr_Format(PyExc_TypeError, "it takes a class whose instances have attributes");

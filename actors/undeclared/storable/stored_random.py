@@ -11,6 +11,7 @@ from struct import Struct
 from typing import Any
 
 from ... import _native
+from ...transaction.signatures import signature_of
 
 WORDS = 624
 WORD_BITS = 32
@@ -55,6 +56,12 @@ class StoredRandom(Random):
         original = Random(0)
         original.setstate(state)
         self._take_state_of(original)
+
+    @signature_of("StoredRandom.random")
+    def _random_signature(self) -> None: ...
+
+    @signature_of("StoredRandom.getrandbits")
+    def _getrandbits_signature(self, k: int, /) -> None: ...
 
     def _draw_many_bits(self, k: int, /) -> int:
         """Draw bits for `getrandbits`, which itself handles only requests for one word."""
