@@ -24,7 +24,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from itertools import pairwise, repeat
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, NoneType
 from typing import Any
 from uuid import UUID
@@ -127,12 +127,9 @@ def _columns(members: list[Any], cls: type) -> Iterator[list[Any]]:
         return
     if _slot_names(cls):  # Objects with both slots and a `__dict__` are left to `_sorted_by_keys`.
         return
-    instance_dicts = [*map(attrgetter("__dict__"), members)]
-    distinct_name_lists = set(map(tuple, instance_dicts))
-    if len(distinct_name_lists) == 1:
-        (shared_names,) = distinct_name_lists
-        for name in sorted(shared_names):
-            yield [*map(itemgetter(name), instance_dicts)]
+    columns = _native.attribute_columns(members)
+    for name in sorted(columns):
+        yield columns[name]
 
 
 def key_of(value: Any) -> Key:

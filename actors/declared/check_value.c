@@ -289,6 +289,9 @@ static int check_factory(struct check *check, const struct shape *shape, PyObjec
 /* Sorting the members also shows that they have an order. */
 static int check_undeclared_members(struct check *check, const struct shape *shape, PyObject *set)
 {
+    /* Stored objects were checked before, and those of one actor differ in their serials. */
+    if (!check->is_whole && has_only_objects_of_one_actor(set))
+        return 1;
     PyObject *new_members = ordered_members(set);
     int is_valid = new_members != NULL;
     for (Py_ssize_t at = 0; is_valid && at < Py_SIZE(new_members); at++)

@@ -379,6 +379,61 @@ static PyObject *split_by_serials(PyObject *Py_UNUSED(module), PyObject *members
     return new_halves;
 }
 
+/* Return 0 if a member is sorted by its serial, and belongs to the actor with the number `*owner`. The first member
+ * sets that number. This is a `visitproc`. */
+static int differs_in_owner(PyObject *member, void *context)
+{
+    owner_id *owner = context;
+    if (!*owner)
+        *owner = owner_number(member);
+    return !sorting_serial(member) || !is_actors(*owner) || owner_number(member) != *owner;
+}
+
+int has_only_objects_of_one_actor(PyObject *set)
+{
+    owner_id owner = 0;
+    return !PySet_Type.tp_traverse(set, differs_in_owner, &owner);
+}
+
+/* Sorting by attributes */
+
+/* Return a new list with the attribute of this name from each member's __dict__. Returns NULL without an exception if
+ * a member lacks it, or has another number of attributes than `count`. */
+static PyObject *attribute_column(PyObject *members, PyObject *name, Py_ssize_t count)
+{
+    PyObject *new_column = PyList_New(Py_SIZE(members));
+    for (Py_ssize_t at = 0; new_column && at < Py_SIZE(members); at++) {
+        PyObject *attributes = attributes_of(PyList_GET_ITEM(members, at));
+        PyObject *value = PyDict_GET_SIZE(attributes) == count ? PyDict_GetItemWithError(attributes, name) : NULL;
+        if (value)
+            PyList_SET_ITEM(new_column, at, Py_NewRef(value));
+        else
+            Py_CLEAR(new_column);
+    }
+    return new_column;
+}
+
+/* Map the name of each attribute to its values in all members. The result is empty unless all members have the same
+ * names. `members` is a list of instances of one class that has a __dict__. */
+static PyObject *attribute_columns(PyObject *Py_UNUSED(module), PyObject *members)
+{
+    if (!PyList_Check(members) || !Py_SIZE(members) || !Py_TYPE(PyList_GET_ITEM(members, 0))->tp_dictoffset)
+        return PyErr_Format(PyExc_TypeError, "it takes a list of objects with attributes");
+    PyObject *new_names = PyDict_Keys(attributes_of(PyList_GET_ITEM(members, 0)));
+    PyObject *new_columns = new_names ? PyDict_New() : NULL;
+    int is_complete = new_columns != NULL;
+    for (Py_ssize_t at = 0; is_complete && at < Py_SIZE(new_names); at++) {
+        PyObject *name = PyList_GET_ITEM(new_names, at), *new_column = attribute_column(members, name, Py_SIZE(new_names));
+        is_complete = new_column && PyDict_SetItem(new_columns, name, new_column) == 0;
+        Py_XDECREF(new_column);
+    }
+    Py_XDECREF(new_names);
+    if (is_complete)
+        return new_columns;
+    Py_XDECREF(new_columns);
+    return PyErr_Occurred() ? NULL : PyDict_New();
+}
+
 /* For Python */
 
 static PyObject *serial_from_python(PyObject *Py_UNUSED(module), PyObject *member) { return PyLong_FromUInt64(sorting_serial(member)); }
@@ -401,6 +456,7 @@ int add_local_sets(PyObject *module)
         {"keeps_local_orders", keeps_local_orders, METH_NOARGS, "Whether a transaction is running whose local sets may have an order."},
         {"unsorted_members", unsorted_members, METH_O, "(set): a list of its members, in an order that depends on the process."},
         {"sorting_serial", serial_from_python, METH_O, "(member): its serial if it is hashed by its address, or else 0."},
+        {"attribute_columns", attribute_columns, METH_O, "(objects of one class): the values of each attribute by its name, or {} if their names differ."},
         {"split_by_serials", split_by_serials, METH_O, "(members): those with such a serial in order, or None after a tie; and the others."},
         {NULL, NULL, 0, NULL},
     };

@@ -27,9 +27,11 @@ static struct {
 
 PyObject *members_in_table_order(PyObject *set)
 {
-    PyObject *new_iterator = (original.iterate ? original.iterate : PySet_Type.tp_iter)(set);
-    PyObject *new_members = new_iterator ? PySequence_List(new_iterator) : NULL;
-    Py_XDECREF(new_iterator);
+    const setentry *entry = ((PySetObject *)set)->table;
+    PyObject *new_members = PyList_New(PySet_GET_SIZE(set));
+    for (Py_ssize_t count = 0; new_members && count < Py_SIZE(new_members); entry++)
+        if (entry->key && entry->hash != -1) /* it is neither free nor removed */
+            PyList_SET_ITEM(new_members, count++, Py_NewRef(entry->key));
     return new_members;
 }
 

@@ -116,6 +116,8 @@ PyObject *in_local_order(PyObject *set);
 int report_addition(PyObject *set, PyObject *member);
 /* Drop all those orders, at the end of the transaction. */
 void forget_local_orders(void);
+/* Return whether all members of a set are stored objects of one actor that are sorted by their serials. */
+int has_only_objects_of_one_actor(PyObject *set);
 int add_local_sets(PyObject *module);
 
 /* undeclared/storable/random_draws.c */

@@ -78,11 +78,11 @@ def _in_an_actor(others: int, runs: int) -> dict[str, float]:
 
 def run(few: int = 1_000, many: int = 1_000_000, runs: int = 7) -> dict[str, Any]:
     """Return the microseconds of each idiom, by the number of other objects."""
+    # Running an actor patches parts of Python, such as the iteration of sets, and slows them down
+    # a little. So all of plain Python's times are taken first.
+    plain_us = {others: _in_plain_python(others, runs) for others in (few, many)}
     return {
-        str(others): {
-            "plain_us": _in_plain_python(others, runs),
-            "actor_us": _in_an_actor(others, runs),
-        }
+        str(others): {"plain_us": plain_us[others], "actor_us": _in_an_actor(others, runs)}
         for others in (few, many)
     }
 

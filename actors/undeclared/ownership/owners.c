@@ -189,16 +189,24 @@ static struct record *find_note(const void *object, struct key *key)
     return hash_table_find(&notes, key);
 }
 
+/* Return whether an object has a note, or shares its grain with one that has. Only objects with the garbage
+ * collector's header get notes, so a grain has at most one. */
+static int may_have_note(const void *object)
+{
+    const struct region *region = regions ? regions[region_of(object)] : NULL;
+    return region && region->are_noted[grain_of(object)];
+}
+
 PyObject *note_of(const void *object)
 {
     struct key key;
-    const struct record *record = notes.count ? find_note(object, &key) : NULL;
+    const struct record *record = may_have_note(object) ? find_note(object, &key) : NULL;
     return record ? object_in(record->value) : NULL;
 }
 
 int set_note(const void *object, PyObject *new_note)
 {
-    if (!new_note && !notes.count)
+    if (!new_note && !may_have_note(object))
         return 1;
     struct key key;
     struct record *record = find_note(object, &key);
@@ -212,6 +220,8 @@ int set_note(const void *object, PyObject *new_note)
         PyErr_NoMemory();
         return 0;
     }
+    if (record || new_note)
+        region_for(object)->are_noted[grain_of(object)] = new_note != NULL;
     Py_XDECREF(former);
     return 1;
 }

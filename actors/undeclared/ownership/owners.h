@@ -46,6 +46,7 @@ struct region {
     uint8_t marks[REGION_GRAINS];
     /* The halves of each serial (serials.c). The pages of the upper halves take no memory until a serial needs them. */
     uint32_t lower_serials[REGION_GRAINS], upper_serials[REGION_GRAINS];
+    uint8_t are_noted[REGION_GRAINS]; /* whether the object has a note; it saves searching the notes for most objects */
     uint8_t are_used[REGION_GRAINS / BLOCK_GRAINS]; /* for each block of grains, whether any has ever had an owner */
     uintptr_t start; /* the region's first address */
     struct region *older; /* links all regions, beginning at `newest_region` */

@@ -84,9 +84,11 @@ int note_after_adoption(PyObject *key) { return append_to(&unnoted, key); }
 /* Remove a dict's newest `count` entries, and return them as a list of (key, value), newest first. */
 static PyObject *pop_newest(PyObject *dict, size_t count)
 {
-    PyObject *new_items = PyList_New(0);
+    PyObject *new_popitem = PyObject_GetAttrString((PyObject *)&PyDict_Type, "popitem");
+    PyObject *new_items = new_popitem ? PyList_New(0) : NULL;
     for (; new_items && count && PyDict_GET_SIZE(dict); count--)
-        append_or_clear(&new_items, PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "O", dict));
+        append_or_clear(&new_items, PyObject_CallOneArg(new_popitem, dict));
+    Py_XDECREF(new_popitem);
     return new_items;
 }
 

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from samples.object_worlds import Slotted, Thing, restart
 
-from leftfold import Actor, App, Folded, Rejected, command, query
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors._native import serial_of
+from leftfold.actors.codec.member_order import in_total_order, key_of
 
 STEPS: list[Any] = []
 
@@ -125,3 +126,35 @@ def test_the_numbers_depend_neither_on_restarts_nor_on_reference_counts(seed: in
             run(fold, lambda room, step=step: scramble(room, 100 * seed + step))
         restart(cold)
         assert warm.machine.state_digest() == cold.machine.state_digest()
+
+
+def test_a_set_of_objects_that_have_one_number_in_two_actors_needs_another_order() -> None:
+    taken: list[Any] = []
+
+    def gather(room: Room) -> None:
+        STEPS.append(lambda other: taken.append(other.things.pop()))
+        Room.at("b").run(len(STEPS) - 1)
+        room.things = {room.things[0], taken.pop()}
+
+    fold = new_fold()
+    run(fold, lambda room: None, "b")
+    assert serials(fold) == serials(fold, "b")
+
+    with pytest.raises(ActorFailed, match="two Thing objects whose plain attributes are alike"):
+        run(fold, gather)
+
+
+def test_objects_without_numbers_are_ordered_by_their_keys_whatever_attributes_they_have() -> None:
+    """`in_total_order` has a shortcut for members that all have the same attributes."""
+    dice = random.Random(1)
+    for _ in range(200):
+        names = dice.sample("abc", dice.randint(0, 3))
+        members = [Thing(z=number) for number in range(5)]
+        for member in members:
+            own_names = dice.sample("abc", len(names)) if dice.random() < 0.1 else names
+            vars(member).update({name: dice.randrange(3) for name in own_names})
+        if dice.random() < 0.2:
+            dice.choice(members).added = 1
+        dice.shuffle(members)
+
+        assert in_total_order(members) == sorted(members, key=key_of)
