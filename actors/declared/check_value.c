@@ -208,7 +208,8 @@ static int check_undeclared_entries(struct check *check, const struct shape *sha
     PyObject *key, *value;
     for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);) {
         if (are_attributes && !PyUnicode_CheckExact(key)) {
-            PyErr_SetString(PyExc_TypeError, "the name of an attribute must be a str");
+            const char *remedy = stores_more_kinds() ? ": keep other keys in a dict, and store that in an attribute" : "";
+            PyErr_Format(PyExc_TypeError, "the name of an attribute must be a str%s", remedy);
             return 0;
         }
         if (!check_value(check, shape->parts[0].shape, key, 0) || !check_value(check, shape->parts[1].shape, value, 0))
@@ -280,9 +281,20 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
     return !PyErr_Occurred();
 }
 
-static int check_factory(struct check *check, const struct shape *shape, PyObject *dict)
+int check_factory(struct check *check, const struct shape *shape, PyObject *dict)
 {
-    PyObject *factory = shape->traits & HAS_FACTORY ? factory_of(dict) : NULL;
+    if (!(shape->traits & HAS_FACTORY))
+        return 1;
+    /* The shape's function checks a factory that is stored by its name. `check_container` runs it only for a new dict,
+     * but the running command may have given a stored dict another factory (default_factories.c). */
+    int may_be_replaced = active_log && !check->conflict_search && has_shape(shape, dict) && stores_more_kinds();
+    if (may_be_replaced) {
+        PyObject *new_none = PyObject_CallOneArg(shape->function, dict);
+        if (!new_none)
+            return 0;
+        Py_DECREF(new_none);
+    }
+    PyObject *factory = factory_of(dict);
     return !factory || check_value(check, shape->parts[1].shape, factory, 0) || failed_at(check, "s", "default_factory");
 }
 

@@ -144,7 +144,15 @@ def _refuse_attribute(self: Any, name: str, _value: object) -> None:
 class DefaultDict(defaultdict[Any, Any]):
     """The methods of a tracked defaultdict. The original `__missing__` may bypass the undo log."""
 
-    __setattr__ = _refuse_attribute
+    @signature_of("_refuse_attribute")
+    def __setattr__(self, name: str, _value: object) -> None:
+        if name != "default_factory" or not RUNNING_ENTRY.rules.more_kinds_stored:
+            _refuse_attribute(self, name, _value)
+        if not _native.replace_factory(self, _value):
+            raise AttributeError(
+                "default_factory cannot be set on a declared defaultdict, which gets it from its "
+                "field: look keys up with `get`, or annotate the field as `Any`"
+            )
 
     def __delattr__(self, name: str, /) -> None:
         if name == "default_factory" and RUNNING_ENTRY.rules.collections_stay_bare:

@@ -327,6 +327,10 @@ int has_only_settled_entries(const struct shape *shape, PyObject *container)
     return shape->kind == DICT || !PyObject_Size(container);
 }
 
+/* Return whether a new key of an object's __dict__ is no str, so that no snapshot could hold the object. Older rules
+ * missed such a key if both it and its value were scalars. */
+static int is_wrong_name(PyObject *dict, PyObject *key) { return PyDict_CheckExact(dict) && !PyUnicode_CheckExact(key) && stores_more_kinds(); }
+
 /* Log a write to one key. `old` is the key's present value, or NULL if the key is new. */
 static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
 {
@@ -343,7 +347,7 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     /* The commit has work if the value needs a check or the whole dict has a constraint. A new key may also need a
      * check itself, or take the dict past a limit. */
     if (!is_settled(value_location(shape, key), value) || shape->constraint ||
-        (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
+        (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape) || is_wrong_name(dict, key))))
         set_pending(change, value);
     return 1;
 }

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import count, islice
 from random import Random
 from reprlib import recursive_repr
-from types import FunctionType
+from types import FunctionType, MethodWrapperType
 from typing import Any, Self
 
 from ... import _native
@@ -187,10 +187,42 @@ class StoredPartial:
         return repr(self.__call__)
 
 
+class StoredSpecialMethod:
+    """The bound `__len__` or `__next__` of a built-in object in the state, as in
+    `defaultdict(count().__next__)`. Snapshots hold its attributes, so their names must not change.
+
+    Other special methods are refused. Until the commit has replaced one such as a list's
+    `__iadd__`, a call of it would bypass the undo log.
+    """
+
+    def __init__(self, original: MethodWrapperType) -> None:
+        is_storable = original.__name__ in ("__len__", "__next__")
+        if not is_storable or not RUNNING_ENTRY.rules.more_kinds_stored:
+            raise TypeError(
+                f"the built-in method {original.__name__} cannot be stored: store a lambda that "
+                "calls it"
+            )
+        self.owner, self.name = original.__self__, original.__name__
+
+    @property
+    def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return MethodWrapperType
+
+    @property
+    def __call__(self) -> Any:
+        """Return the method of the stored object, which may be a stand-in itself."""
+        return getattr(self.owner, self.name)
+
+    def __repr__(self) -> str:
+        return f"<method-wrapper {self.name!r} of {self.owner.__class__.__name__} object>"
+
+
 STAND_INS: dict[type, type] = {count: StoredCount, Random: StoredRandom, partial: StoredPartial}
 """The stand-in for each class whose parts C cannot visit. A commit makes the stand-in from the
 original. To programs it looks the same, except under `type()`."""
-ALL_STAND_INS: dict[type, type] = {**STAND_INS, **LOCKS, FunctionType: Closure}
+LATER_STAND_INS: dict[type, type] = {**LOCKS, MethodWrapperType: StoredSpecialMethod}
+"""The stand-ins for the classes that can be stored only since the rule `more_kinds_stored`."""
+ALL_STAND_INS: dict[type, type] = {**STAND_INS, **LATER_STAND_INS, FunctionType: Closure}
 """STAND_INS, and also the stand-ins whose originals are never stored by name. Among functions, only
 closures are replaced."""
 

@@ -231,15 +231,14 @@ static int is_own_member(PyObject *member)
 
 static int adopt_undeclared_members(const struct shape *shape, PyObject *set)
 {
-    PyObject *member;
-    for (Py_ssize_t at = 0; PyDict_Next(note_of(set), &at, &member, NULL);)
+    PyObject *order = note_of(set), *member;
+    for (Py_ssize_t at = 0; PyDict_Next(order, &at, &member, NULL);)
         if (!is_own_member(member) && !is_plain_leaf(shape->parts[0].shape, member))
             return add_new_keys(shape, set, (size_t)PySet_GET_SIZE(set));
     return 1;
 }
 
-/* Adopt the `default_factory` of an undeclared defaultdict, unless it has no parts (`factory_of`). */
-static int adopt_factory(const struct shape *shape, PyObject *dict)
+int adopt_factory(const struct shape *shape, PyObject *dict)
 {
     PyObject *factory = factory_of(dict), *new_copy = NULL;
     int done = !factory || adopt_value(shape->parts[1].shape, factory, 0, &new_copy);

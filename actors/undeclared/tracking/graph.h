@@ -73,6 +73,8 @@ struct graph_check {
 
 /* Check one object or container, and what it leads to. */
 int check_parts(struct check *check, const struct shape *shape, PyObject *value);
+/* Check the parts of an undeclared defaultdict's `default_factory`. Any other dict passes. */
+int check_factory(struct check *check, const struct shape *shape, PyObject *dict);
 
 /* plain_objects.c */
 
@@ -102,6 +104,10 @@ int add_plain_objects(PyObject *module);
  * NULL for an item. It stops at the first call that returns 0. The caller must hold a reference to the outer value. */
 typedef int (*part_visitor)(void *context, const struct shape *location, PyObject *part, const struct part *field);
 int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visit, void *context);
+
+/* default_factories.c */
+
+int add_default_factories(PyObject *module);
 
 /* bare_values.c */
 
@@ -227,6 +233,8 @@ PyObject *known_copy(const struct shape *shape, PyObject *original);
 int adopt_buffer(PyObject *buffer, PyObject **new_value);
 int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyObject **new_value);
 int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth);
+/* Adopt the `default_factory` of an undeclared defaultdict, unless it has no parts (`factory_of`). */
+int adopt_factory(const struct shape *shape, PyObject *dict);
 /* Count a key that a command has added, if it or an earlier one has to be adopted. */
 int count_new_key(const struct shape *shape, PyObject *container, PyObject *key);
 /* Have `end_adoption` call `note_hashes`. */

@@ -438,5 +438,5 @@ int add_plain_objects(PyObject *module)
         {"runs_app_with_undeclared", runs_app_with_undeclared, METH_NOARGS, "Whether a handler of an app with open places is running."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0 && add_bare_values(module) && add_buffers(module);
+    return PyModule_AddFunctions(module, functions) == 0 && add_bare_values(module) && add_buffers(module) && add_default_factories(module);
 }

@@ -45,7 +45,7 @@ from ..naming.names import CODE, SENTINELS, Names, is_inner_function
 from ..storable import buffers, kinds
 from ..storable.closures import Closure
 from ..storable.leaves import Leaf, has_own_row, later_leaf, leaf_of
-from ..storable.stand_ins import ALL_STAND_INS, STAND_INS, Gone, StoredOrder
+from ..storable.stand_ins import ALL_STAND_INS, LATER_STAND_INS, STAND_INS, Gone, StoredOrder
 from ..storable.stored_locks import LOCKS
 from .bare_values import check_new_function, copy_of_library_value, copy_of_subclass
 
@@ -243,7 +243,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         return value
 
     def _check_later_kind(self, value: Any) -> Any:
-        """Do the work of `check` for a closure, a lock, a buffer, or a leaf of a later kind."""
+        """Do the work of `check` for a value of a later kind."""
         cls = type(value)
         if not RUNNING_ENTRY.rules.more_kinds_stored:
             if cls is FunctionType:
@@ -254,8 +254,8 @@ class UndeclaredShapes(dict[type, Shape | None]):
             closure = Closure(value)
             self.names.name_of(closure.function)
             return closure
-        if cls in LOCKS:
-            return LOCKS[cls](value)
+        if cls in LATER_STAND_INS:
+            return LATER_STAND_INS[cls](value)
         if leaf := later_leaf(cls):
             leaf.parts(value)
         else:
@@ -316,7 +316,7 @@ def _is_later_kind(value: object) -> bool:
     cls = type(value)
     if cls is FunctionType:
         return _native.is_closure(value)
-    return cls in LOCKS or buffers.is_buffer_class(cls) or later_leaf(cls) is not None
+    return cls in LATER_STAND_INS or buffers.is_buffer_class(cls) or later_leaf(cls) is not None
 
 
 def _check_seeded(value: object) -> None:

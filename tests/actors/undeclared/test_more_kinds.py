@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import field
 from functools import partial
 from importlib import util
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -123,6 +124,12 @@ def numbering() -> Any:
     return numbers
 
 
+def vocabulary() -> Any:
+    numbers: Any = defaultdict()
+    numbers.default_factory = numbers.__len__
+    return numbers
+
+
 class Dispenser:
     def __init__(self) -> None:
         self.given: list[int] = []
@@ -156,6 +163,8 @@ KINDS = {
     "factory that holds its dict": (numbering, use_factory),
     "partial as a factory": (lambda: defaultdict(partial(list, [1])), use_factory),
     "method as a factory": (lambda: defaultdict(Dispenser().take), use_factory),
+    "its own length as a factory": (vocabulary, use_factory),
+    "a count as a factory": (lambda: defaultdict(count(5).__next__), use_factory),
     "dict first": (lambda: with_attributes(True), use_attributes),
     "object first": (lambda: with_attributes(False), use_attributes),
     "scalars": (lambda: [*SCALARS, Path("/a/b")], lambda values: values),
@@ -337,6 +346,131 @@ def test_a_dict_of_attributes_keeps_its_class_once_its_object_is_gone(is_cyclic:
 def test_two_actors_cannot_hold_one_object_through_a_factory() -> None:
     with pytest.raises(ActorFailed, match="actors"):
         run(stored(Dispenser), lambda box: Box.at("other").receive(defaultdict(box.content.take)))
+
+
+FACTORIES = {
+    "none": lambda _: None,
+    "class": lambda _: set,
+    "lambda": lambda _: lambda: "made",
+    "closure": lambda _: counter(5),
+    "method": lambda _: Dispenser().take,
+    "its own length": lambda defaults: defaults.__len__,
+}
+
+
+def look_up_a_new_key(defaults: Any) -> Any:
+    with suppress(KeyError):
+        return defaults[len(defaults)]
+    return "missing"
+
+
+@pytest.mark.parametrize("kind", FACTORIES)
+def test_a_stored_defaultdict_takes_another_factory(kind: str) -> None:
+    def assign(defaults: Any) -> None:
+        defaults.default_factory = FACTORIES[kind](defaults)
+
+    def compare() -> None:
+        found = run(fold, lambda box: look_up_a_new_key(box.content))
+        assert found == repr(look_up_a_new_key(plain))
+
+    fold, plain = stored(lambda: defaultdict(list), strict=False), defaultdict(list)
+    run(fold, lambda box: assign(box.content), fails=True)
+    compare()
+    run(fold, lambda box: assign(box.content))
+    assign(plain)
+    compare()
+    run(fold, lambda box: look_up_a_new_key(box.content), fails=True)
+    compare()
+    restart(fold)
+    compare()
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_failed_inner_call_restores_the_factory(is_new: bool) -> None:
+    freeze = step(lambda box: setattr(box.content, "default_factory", None))
+
+    def outer(box: Box) -> Any:
+        if is_new:
+            box.content = defaultdict(list)
+        Box.at("k").run(step(lambda _: None), False)
+        box.content.default_factory = Dispenser().take
+        with suppress(Rejected):
+            Box.at("k").run(freeze, True)
+        return box.content["a"]
+
+    fold = stored(lambda: defaultdict(list), strict=False)
+    assert run(fold, outer) == "0"
+    run(fold, lambda box: box.content["b"], fails=True)
+    restart(fold)
+    assert run(fold, lambda box: box.content["c"]) == "1"
+
+
+def local_class() -> type:
+    class Local:
+        pass
+
+    return Local
+
+
+@pytest.mark.parametrize(
+    ("make", "problem"), [(local_class, "Local"), (lambda: iter([]).__next__, "list of its items")]
+)
+def test_an_assigned_factory_has_to_be_storable(make: Any, problem: str) -> None:
+    fold = stored(lambda: defaultdict(list))
+    with pytest.raises(ActorFailed, match=problem):
+        run(fold, lambda box: setattr(box.content, "default_factory", make()))
+    assert run(fold, lambda box: box.content["a"]) == "[]"
+
+
+@pytest.mark.parametrize("keeps_it", [False, True])
+def test_an_assigned_factory_cannot_lead_into_another_actor(keeps_it: bool) -> None:
+    def lend(box: Box) -> None:
+        take = box.content.take
+        box.content = box.content if keeps_it else None
+        assign = step(lambda other: setattr(other.content, "default_factory", take))
+        Box.at("other").run(assign, False)
+
+    fold = stored(Dispenser, strict=False)
+    run(fold, lambda box: setattr(box, "content", defaultdict(list)), key="other")
+    if keeps_it:
+        with pytest.raises(ActorFailed, match="actors"):
+            run(fold, lend)
+    else:
+        run(fold, lend)
+    restart(fold)
+    assert run(fold, lambda box: box.content["a"], key="other") == ("[]" if keeps_it else "0")
+
+
+def test_version_17_refuses_another_factory_and_a_special_method_as_it_did() -> None:
+    fold = stored(lambda: defaultdict(list), rules=17)
+    with pytest.raises(ActorFailed, match="cannot be set on a defaultdict in the state"):
+        run(fold, lambda box: setattr(box.content, "default_factory", None))
+    with pytest.raises(ActorFailed, match="a method-wrapper cannot be stored: store its object"):
+        run(fold, lambda box: setattr(box, "content", count().__next__))
+
+
+@pytest.mark.parametrize("name", [1, None, b"a", (1, 2)])
+def test_the_name_of_an_attribute_has_to_be_a_string(name: object) -> None:
+    """No snapshot could hold the object."""
+    fold = stored(Thing)
+    with pytest.raises(ActorFailed, match="must be a str: keep other keys in a dict"):
+        run(fold, lambda box: vars(box.content).update({name: 2}))
+    restart(fold)
+    assert run(fold, lambda box: vars(box.content)) == "{}"
+
+
+def test_version_17_lets_a_scalar_name_an_attribute() -> None:
+    fold = stored(Thing, rules=17, strict=False)
+    run(fold, lambda box: vars(box.content).update({1: 2}))
+    assert run(fold, lambda box: vars(box.content)) == "{1: 2}"
+
+
+def test_a_dict_of_attributes_takes_any_key_once_its_object_is_gone() -> None:
+    fold = stored(lambda: [thing := Thing(), vars(thing)])
+    run(fold, lambda box: box.content.pop(0) and None)
+    run(fold, lambda box: box.content[0].update({1: 2}))
+    restart(fold)
+    assert run(fold, lambda box: box.content) == "[{1: 2}]"
 
 
 def test_a_dict_of_attributes_cannot_have_a_declared_place() -> None:

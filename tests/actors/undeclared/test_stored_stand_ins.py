@@ -219,7 +219,7 @@ app = App(actors=[Dealer])
         (cached_dice, "store a new one", lambda: Random(random.getrandbits(64))),
         (lambda: random.shuffle, "a function of yours that calls it", lambda: shuffle),
         (lambda: Random(1).randint, "store the Random", lambda: Random(1)),
-        (lambda: count().__next__, "store its object", count),
+        (lambda: [].__iadd__, "store a lambda that calls it", lambda: lambda items: items),
         (lambda: count(Decimal(1)), "keep the next number", lambda: Thing(next=Decimal(1))),
         (lambda: functools.update_wrapper(partial(shuffle), shuffle), "`__call__`", Caller),
         (lambda: partial(shuffle, iter([])), "a list of its items", lambda: partial(shuffle, [])),

@@ -229,12 +229,13 @@ class Kit:
         self.jobs.put(4)
         self.raw += b"b"
         self.notes[0].append(0)
+        self.notes.default_factory = self.seen.__len__
         self.grid[0] = self.fields["uses"] = 1
 
     def is_consistent(self):
         uses = [self.jobs.qsize(), len(self.raw) - 1, self.peek(), self.part.uses]
-        uses.append(len(self.notes))
-        return uses == [len(self.seen)] * 5 and self.fixed == (3, pathlib.Path("/a"))
+        uses += [len(self.notes), self.notes.default_factory() == 1]
+        return uses == [len(self.seen)] * 6 and self.fixed == (3, pathlib.Path("/a"))
 
     def summary(self):
         return [*self.order], self.lowest(), repr(self.ids), self.seen, self.stage
