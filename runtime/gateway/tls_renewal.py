@@ -50,19 +50,21 @@ class Validity:
 
 def _validity(server: ssl.SSLContext, client: ssl.SSLContext) -> Validity:
     """Check the server's certificate as clients and other replicas do."""
-    client.check_hostname = False  # Any name will do, for this one connection.
+    # Any name will do, for this one connection. An engine copies that setting when it is built, so
+    # the context, which real connections use too, gets it back before the handshake.
+    client.check_hostname = False
     server_side, client_side = TlsEngine(server, accepted=True), TlsEngine(client, accepted=False)
     client.check_hostname = True
     try:
         connect_in_memory(client_side, server_side)
     except StreamBroken as broken:
         return Validity(0, str(broken).rpartition(": ")[2])
-    authorities = [
+    authority_ends_s = [
         int(ssl.cert_time_to_seconds(str(authority["notAfter"])))
         for authority in client.get_ca_certs()
     ]
     # The CA file may hold several certificates. The one that lasts longest counts.
-    return Validity(min(client_side.end_s(), max(authorities, default=client_side.end_s())))
+    return Validity(min(client_side.end_s(), max(authority_ends_s, default=client_side.end_s())))
 
 
 @define(eq=False)
@@ -103,7 +105,8 @@ class Certificates:
 
     def _read(self) -> None:
         clients, peers = client_context(self.files), peer_contexts(self.files)
-        self.valid = _validity(clients, peers.dial)
+        # `clients` is the context with which this replica serves its clients.
+        self.valid = _validity(server=clients, client=peers.dial)
         self.clients, self.peers = clients, peers
         self._warned_s = 0.0
 

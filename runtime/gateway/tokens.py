@@ -9,7 +9,13 @@ A changed file takes effect within two seconds, on open connections too: they ar
 is gone or has lost a right. A file that cannot be used changes nothing, and is reported until it is
 repaired. That includes a missing file: a lost mount must not lock out all clients and operators.
 The supervisor keeps the last good tokens, so that a crash cannot bring back one that was removed.
-What authorization.c has noted becomes records for the audit log, which the supervisor writes.
+
+`Tokens` has two more duties, since both need the tokens:
+
+- authorization.c keeps the first bytes of each request that must be audited. `report_audited` turns
+  them into records for the audit log, which the supervisor writes.
+- A client can send a *challenge*, to check that this replica is a member of its cluster.
+  `answer_challenges` sends the proof (protocol/member_proof.py).
 """
 
 import contextlib
@@ -56,6 +62,7 @@ RIGHTS = {
     "gateway": lib.RIGHT_COMMANDS | lib.RIGHT_CALLERS,
     "operator": ALL_RIGHTS,
 }
+"""The rights that a token has, by its role."""
 NEEDS = {
     "gateway": lib.RIGHT_CALLERS,
     "read": 0,
@@ -88,6 +95,7 @@ CONTROLS = {
     for name, value in vars(slots).items()
     if name.startswith("CONTROL_")
 }
+"""The names of the control requests, by their tags."""
 
 
 def write_tokens(limits: CData, tokens: Sequence[Token], keys: MemberKeys) -> None:
@@ -99,6 +107,7 @@ def write_tokens(limits: CData, tokens: Sequence[Token], keys: MemberKeys) -> No
             f"the token {token.name} has the role {token.role}, which may only {ROLES[token.role]}"
         )
         denial = msgspec.msgpack.encode(requests.Denied(reason))
+        # C refuses requests by itself, so it gets the refusal ready-made, as text and as a message.
         native.length, native.bytes = len(secret), secret
         native.lacks = ALL_RIGHTS & ~RIGHTS[token.role]
         native.reason_length, native.reason = len(reason), reason.encode()
@@ -108,6 +117,8 @@ def write_tokens(limits: CData, tokens: Sequence[Token], keys: MemberKeys) -> No
     limits.denial_number = message_version(requests.Denied)
     limits.query_as_number = message_version(QueryAs)
     limits.live_query_number = message_version(TrackQuery)
+    # Each class of system request has a number. If the class names no role, then as a command it is
+    # for operators, and as a query for anyone who may read.
     for number in range(1, len(limits.system_command_needs)):
         limits.system_command_needs[number] = NEEDS[requests.ROLES.get(number, "operator")]
         limits.system_query_needs[number] = NEEDS[requests.ROLES.get(number, "read")]
@@ -159,10 +170,14 @@ class Tokens:
         if self.path is None or now_ns < self._poll_ns:
             return
         self._poll_ns = now_ns + POLL_NS
-        before, self._polled = self._polled, file_stamp(self.path)
+        previous_stamp = self._polled
+        self._polled = file_stamp(self.path)
         # Reload only once the file has stayed the same for two polls. A file that is still being
         # written might end in the middle of a secret.
-        if before == self._polled != self._loaded and self._reload(self.path):
+        if self._polled != previous_stamp or self._polled == self._loaded:
+            return
+        has_changed = self._reload(self.path)
+        if has_changed:
             limits = ffi.new("struct gateway_limits *")
             write_tokens(limits, self.active, self.keys)
             lib.gateway_set_tokens(gateway, limits)
@@ -171,7 +186,8 @@ class Tokens:
 
     def _reload(self, path: Path) -> bool:
         """Read the token file, and return whether the tokens have changed."""
-        self._loaded, before = file_stamp(path), self.from_file
+        self._loaded = file_stamp(path)
+        previous_tokens = self.from_file
         try:
             self.from_file = read_token_file(path, lambda text: self.report({"warning": text}))
         except OperatorError as error:
@@ -180,7 +196,7 @@ class Tokens:
         else:
             self.is_file_unusable = False
         self.keep(self.from_file)
-        return self.from_file != before
+        return self.from_file != previous_tokens
 
     def add_keys(self, encoded: bytes) -> None:
         """Take the keys that another member knows, and have the supervisor store any new ones."""
@@ -205,10 +221,8 @@ class Tokens:
         records: list[dict[str, Any]] = []
         for index in range(report.audited):
             request = report.audit[index]
-            token, frame = (
-                self.active[int(request.token)],
-                ffi.buffer(request.frame, request.length),
-            )
+            token = self.active[int(request.token)]
+            frame = ffi.buffer(request.frame, request.length)
             identity = {
                 "token": token.name,
                 "role": token.role,
@@ -224,7 +238,7 @@ class Tokens:
                     records += self._take_repeats()
                     self._repeated = record
                 records.append(record)
-        if report.unaudited:
+        if report.unaudited:  # The number of requests for which C had no room.
             records.append({"unrecorded": report.unaudited})
         report.audited = report.unaudited = 0
         if records:
@@ -236,6 +250,7 @@ class Tokens:
             self.report({"audit": records})
 
     def _take_repeats(self) -> list[dict[str, Any]]:
+        """End the series of equal requests. Return a record with their count, if there were any."""
         records = [self._repeated | {"count": self._repeats}] if self._repeats else []
         self._repeated = {}
         self._repeats = 0
@@ -245,6 +260,8 @@ class Tokens:
 def describe(frame: bytes) -> str:
     """Return what a request asks for, from its first bytes. The fields of an app's messages are
     left out."""
+    # `tag` is the id of the app's message, the kind of a control request, or SYSTEM. Only in the
+    # last case does `number` say which system request this is.
     _, kind, tag, _, _, _, key_bytes, number = COMMAND.unpack_from(frame)
     if kind == SlotType.OPEN:
         return "open a session for a caller"
@@ -269,10 +286,13 @@ def describe(frame: bytes) -> str:
     return f"system request {number}" if cls is None else cls.__name__
 
 
-def _text_in(start: bytes, name: str) -> str:
+def _text_in(request_start: bytes, name: str) -> str:
     """Return the first string field of this name in a request. Only the request's first bytes are
     known, so the value may be cut off."""
-    value = start.partition(msgspec.msgpack.encode(name))[2] or b"\0"
+    # The value follows its encoded name. If the name is missing, a zero byte reads as length 0.
+    _, _, after_name = request_start.partition(msgspec.msgpack.encode(name))
+    value = after_name or b"\0"
     head_bytes = STRING_HEADS.get(value[0], 1)
+    # A short string has its length in the low five bits of its first byte.
     length = int.from_bytes(value[1:head_bytes]) if head_bytes > 1 else value[0] & 0x1F
     return value[head_bytes:][:length].decode(errors="replace")

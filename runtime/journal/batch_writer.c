@@ -52,11 +52,13 @@ static int write_record(struct batch *b, struct record_header *header, const uin
         struct iovec parts[] = {{header, sizeof *header}, {(void *)run, header->body_bytes}};
         return write_all(b->file, parts, 2, b->offset);
     }
-    size_t before = b->offset % BLOCK_BYTES, used = before + sizeof *header + header->body_bytes;
-    struct iovec blocks = {b->blocks, used + -used % BLOCK_BYTES};
+    size_t before = b->offset % BLOCK_BYTES;
+    size_t used = before + sizeof *header + header->body_bytes;
+    size_t padding = -used % BLOCK_BYTES; /* up to the next block boundary */
+    struct iovec blocks = {b->blocks, used + padding};
     memcpy(b->blocks + before, header, sizeof *header);
     memcpy(b->blocks + before + sizeof *header, run, header->body_bytes);
-    memset(b->blocks + used, 0, blocks.iov_len - used);
+    memset(b->blocks + used, 0, padding);
     int error = write_all(b->file, &blocks, 1, b->offset - before);
     if (!error && used > BLOCK_BYTES)
         memcpy(b->blocks, b->blocks + used - used % BLOCK_BYTES, used % BLOCK_BYTES);
@@ -94,12 +96,26 @@ static void count(const struct batch *b, uint64_t bytes, uint64_t write_ns, uint
     __atomic_store_n(b->durable_index, b->last, __ATOMIC_RELAXED);
 }
 
+/* Tell consensus how far the log is durable. Returns 1, or 0 if the ring has no space, or a
+ * negative number after an error. */
+static int send_persisted(const struct batch *b)
+{
+    uint8_t persisted[WIRE_PERSISTED_BYTES];
+    wire_header(persisted, WIRE_PERSISTED_BYTES, WIRE_PERSISTED, 0);
+    wire_put_u64(persisted + WIRE_PERSISTED_TERM_AT, b->last_term);
+    wire_put_u64(persisted + WIRE_PERSISTED_INDEX_AT, b->last);
+    wire_put_u64(persisted + WIRE_PERSISTED_BYTES_AT, b->persist_bytes);
+    return b->calls->write(b->persisted, persisted, sizeof persisted);
+}
+
 int64_t batch_take(struct batch *b)
 {
     /* The high 32 bits are the offset of the unread bytes in the ring, and the low 32 their
      * length. */
     uint64_t peeked = b->calls->peek_upto(b->persist, UINT64_MAX);
     uint64_t bytes = (uint32_t)peeked; /* UINT32_MAX after an error */
+    /* Leave the batch to Python if it is too long, or if there is no room for another row of the
+     * index (a *place*), or for the record in this segment. */
     if (!peeked || bytes > b->bytes_max || b->place_count == BATCH_PLACES ||
         RECORD_HEADER_BYTES + bytes > b->end - b->offset)
         return 0;
@@ -108,11 +124,14 @@ int64_t batch_take(struct batch *b)
      * must not lie beyond that end. */
     struct wire_fold fold = {
         .run = run, .run_bytes = bytes, .last = b->last, .last_term = b->last_term};
-    if (!wire_fold(&fold) || (fold.hard_states ? fold.commit : b->commit) > fold.last) /* I6 */
+    if (!wire_fold(&fold))
+        return 0;
+    /* A *hard state* is a message in the batch that sets term, vote and commit index. */
+    uint64_t commit = fold.hard_states ? fold.commit : b->commit;
+    if (commit > fold.last) /* I6 */
         return 0;
     if (fold.hard_states && (fold.term != b->term || fold.voted_for != b->voted_for))
         return 0; /* Python may have to store these twice: see `repeat_vote` in journal.py */
-    uint8_t persisted[WIRE_PERSISTED_BYTES];
     int64_t began_ns = b->calls->monotonic_ns();
     struct record_header header = {
         .body_crc = crc32_of(0, run, bytes),
@@ -150,11 +169,7 @@ int64_t batch_take(struct batch *b)
     if (fold.hard_states)
         b->commit = fold.commit;
     b->synced_at_ns = (uint64_t)synced_ns;
-    wire_header(persisted, WIRE_PERSISTED_BYTES, WIRE_PERSISTED, 0);
-    wire_put_u64(persisted + WIRE_PERSISTED_TERM_AT, b->last_term);
-    wire_put_u64(persisted + WIRE_PERSISTED_INDEX_AT, b->last);
-    wire_put_u64(persisted + WIRE_PERSISTED_BYTES_AT, b->persist_bytes);
-    int sent = b->calls->write(b->persisted, persisted, sizeof persisted);
+    int sent = send_persisted(b);
     if (sent < 0)
         return BATCH_BROKEN;
     b->sent = sent == 1;
@@ -172,8 +187,11 @@ int64_t batch_run(struct batch *b, const struct batch_limits *limits, int64_t sp
         int64_t taken = batch_take(b);
         if (taken < 0)
             return taken;
-        if (!taken || !b->sent || b->offset >= limits->offset ||
-            b->persist_bytes >= limits->persist_bytes || b->synced_at_ns >= limits->until_ns)
+        /* Python has work if the batch did not qualify, or its PERSISTED is still to be sent. */
+        if (!taken || !b->sent)
+            return DOORBELL_READY;
+        if (b->offset >= limits->offset || b->persist_bytes >= limits->persist_bytes ||
+            b->synced_at_ns >= limits->until_ns)
             return DOORBELL_READY;
         timeout_ns = limits->quiet_ns;
     }

@@ -114,6 +114,8 @@ class BatchWriter:
         """Copy the journal's state to C. Return False if no batch can take the fast path now."""
         journal = self.journal
         log_index, current, batch = journal.log_index, journal.current, self._batch
+        # A *place* is a row of the log's sparse index. `place_at` is the offset at which the next
+        # one is due, or 0 if Python must index the next entry.
         place_at = log_index.place_at(current.header.segment_id)
         disk = current.disk
         if not place_at or disk.write is not os.pwritev or disk.sync is not os.fdatasync:
@@ -123,13 +125,18 @@ class BatchWriter:
         batch.blocks = ffi.NULL if blocks is None else ffi.from_buffer("uint8_t[]", blocks.memory)
         batch.offset, batch.end = current.offset, current.size
         batch.place_at, batch.place_count = place_at, 0
-        batch.last, batch.last_term = log_index.last, log_index.boundaries[-1][1]
+        batch.last = log_index.last
+        _, batch.last_term = log_index.boundaries[-1]
         batch.term, batch.voted_for = log_index.term, log_index.voted_for
         batch.commit, batch.persist_bytes = log_index.commit, persist_bytes
         return True
 
     def _copy_back(self, persist_bytes: int, result: int) -> int:
-        """Copy the state from C to the journal. Return the number of bytes that C wrote."""
+        """Copy the state from C to the journal. Return the number of bytes that C wrote.
+
+        `result` is what C has returned. If it is negative, it is an error, which is raised once the
+        batches before the failure are accounted for.
+        """
         batch, log_index = self._batch, self.journal.log_index
         taken: int = batch.persist_bytes - persist_bytes
         if taken:

@@ -115,6 +115,7 @@ def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) ->
     own_snapshots, own_segments = _snapshots(replica / "snapshots"), _segments(replica / "journal")
     snapshots, segments = _snapshots(directory), _segments(directory)
     paths = segments | own_segments
+    # The files that count as damaged if they cannot be read.
     expendable = {*segments.values(), *snapshots.values()} if give_up else set[Path]()
     headers = _unbroken_log(paths, max(own_segments, default=0), owner, expendable)
     sizes = {header.segment_id: paths[header.segment_id].stat().st_size for header in headers[:-1]}
@@ -122,20 +123,29 @@ def read_history_files(replica: Path, owner: Owner, *, give_up: bool = False) ->
     candidates = sorted((snapshots | own_snapshots).items())
     starts: list[Start] = []
     # Find the points where a replay can start: the log's beginning, and each intact snapshot whose
-    # next entry lies in one of these segments.
-    for header, following in zip(headers, [*headers[1:], None], strict=False):
+    # next entry lies in one of these segments. The candidates are sorted like the segments, so each
+    # segment takes its own from the front of the list.
+    for header, next_header in zip(headers, [*headers[1:], None], strict=False):
         id = header.segment_id
-        read_begin_ns = partial(_first_entry_ns, header=header)
-        begin_ns = header.last_time_ns or _intact(read_begin_ns, paths[id], expendable) or 0
+        # The header has the time of the entry before the segment, or 0 if there was none.
+        begin_ns = header.last_time_ns
+        if not begin_ns:
+            begin_ns = _intact(partial(_first_entry_ns, header=header), paths[id], expendable) or 0
         if header.first == 1 and not starts:
             starts.append(Start(0, begin_ns, id, begin_ns, log_bytes))
-        while candidates and (following is None or candidates[0][0] + 1 < following.first):
-            index, path = candidates.pop(0)
-            if header.first > index + 1:
+        while candidates:
+            index, path = candidates[0]
+            if next_header is not None and index + 1 >= next_header.first:
+                break  # This snapshot continues in a later segment.
+            del candidates[0]
+            if index + 1 < header.first:
+                continue  # The entries that follow this snapshot are gone.
+            snapshot = _intact(snapshot_file.read_header, path, expendable)
+            if snapshot is None:
                 continue
-            if (found := _intact(snapshot_file.read_header, path, expendable)) is not None:
-                file = (None, 0) if index in own_snapshots else (path, path.stat().st_size)
-                starts.append(Start(index, found.time_ns, id, begin_ns, log_bytes, *file))
+            # A snapshot that the replica still uses is a start, but no file of the history.
+            file, file_bytes = (None, 0) if index in own_snapshots else (path, path.stat().st_size)
+            starts.append(Start(index, snapshot.time_ns, id, begin_ns, log_bytes, file, file_bytes))
         log_bytes -= sizes.get(id, 0)
     # The history's segments from the oldest start up to the journal's first segment.
     needed = range(starts[0].segment_id, min(own_segments)) if starts else range(0)
@@ -191,6 +201,7 @@ def _intact(
         return read(path)
     except (OperatorError, OSError) as error:
         cause = error if isinstance(error, OSError) else error.__context__
+        # Invalid content and a bad block (EIO) are both damage.
         if not isinstance(cause, OSError) or cause.errno == errno.EIO:
             return None
         if path in expendable and cause.errno not in SHORTAGES:

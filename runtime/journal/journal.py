@@ -49,6 +49,14 @@ Three small files beside the segments can outlast damage to the log:
 
 A *run* is a series of messages, or *slots*, as consensus has sent them. To *roll* is to end the
 current segment and begin the next. To *fold* a record is to add it to the index (log_index.py).
+
+`Journal` has these parts, in order:
+
+    Opening      `open` and `create`, and the properties that describe the log
+    Writing      `write` and `sync`; then marks, and filling the files with zeros in advance
+    Reading      `read`; then dropping old segments, or the whole log
+    Internals    indexing a batch, and rolling
+    Recovery     `_open`, whose docstring lists the steps, and the upkeep of the three small files
 """
 
 import os
@@ -180,7 +188,7 @@ class Journal:
             journal._has_peers = has_peers
         if acknowledged is not None:
             journal._acknowledged = acknowledged
-        return journal._opening(lambda: journal._open(covered, founding=founding))
+        return journal._run_opening_step(lambda: journal._open(covered, founding=founding))
 
     @classmethod
     def create(
@@ -197,9 +205,9 @@ class Journal:
         Raises the same errors as `open`.
         """
         journal = cls(directory, owner, segment_bytes, disk or Disk())
-        return journal._opening(lambda: journal._create(snapshot))
+        return journal._run_opening_step(lambda: journal._create(snapshot))
 
-    def _opening(self, step: Callable[[], None]) -> Journal:
+    def _run_opening_step(self, step: Callable[[], None]) -> Journal:
         """Run the step that opens or creates the log. Close the files if it fails."""
         directory = self.directory
         assert self.segment_bytes % BLOCK_BYTES == 0
@@ -217,7 +225,7 @@ class Journal:
     @property
     def recovered(self) -> slots.Recovered:
         """A summary of the journal, for consensus."""
-        self._settle_time()
+        self._ensure_last_time()
         summary = self.log_index.recovered()
         if self.doubt is not None:
             summary = evolve(summary, doubt=(self.doubt.term, self.doubt.index))
@@ -251,6 +259,7 @@ class Journal:
         if size > current.free_bytes:
             self._roll(run)
             return
+        # The record's header says where the log ends after this batch, so indexing comes first.
         header = self._index(run, current.header, current.seed, current.offset)
         self._unsynced, self._marked = True, False
         current.write([header, *run], size)
@@ -274,9 +283,14 @@ class Journal:
         """Store term and vote a second time, unless this process has done so or the disk is full
         (vote_copy.py)."""
         assert not self._unsynced, "the copy must never be newer than the log"
-        changes = self.log_index.configurations
-        copy = Copy(self._vote, members_index=changes[-1][0] if changes else 0)
-        if copy != self._written_copy and vote_copy.write(self.directory, copy, self.disk):
+        members_index = 0
+        if self.log_index.configurations:
+            members_index, _ = self.log_index.configurations[-1]
+        copy = Copy(self._vote, members_index=members_index)
+        if copy == self._written_copy:
+            return
+        is_written = vote_copy.write(self.directory, copy, self.disk)
+        if is_written:
             self._written_copy = copy
 
     @property
@@ -307,7 +321,9 @@ class Journal:
 
     def prepare(self) -> bool:
         """Do one piece of the work that makes later writes fast. Return False if none is left."""
-        # A short log needs no more zeros yet, so the spare is only allocated.
+        # Each call below returns whether it had work, so only the first that has some is done.
+        # A short log needs no more zeros yet, so the spare is only allocated, which is what the
+        # first `fill` does while its `file` is -1.
         if self._is_nearly_empty:
             return self.mark() or (self.spare.file < 0 and self.spare.fill())
         return self.mark() or self.current.fill() or self.spare.fill()
@@ -324,9 +340,11 @@ class Journal:
     def is_prepared(self) -> bool:
         """Whether `prepare` has nothing left to do."""
         current, spare = self.current, self.spare
-        filled = current.filled >= current.size and (spare.refused or spare.filled >= spare.size)
-        is_enough = self._is_nearly_empty and (spare.refused or spare.file >= 0)
-        return (filled or is_enough) and self.is_marked
+        # The spare is `refused` if the disk has no room for it.
+        is_spare_done = spare.refused or spare.filled >= spare.size
+        is_all_filled = current.filled >= current.size and is_spare_done
+        suffices_for_short_log = self._is_nearly_empty and (spare.refused or spare.file >= 0)
+        return (is_all_filled or suffices_for_short_log) and self.is_marked
 
     @property
     def ahead_at(self) -> int:
@@ -337,6 +355,7 @@ class Journal:
         current, spare = self.current, self.spare
         # The zeros in the current segment should stay twice as far ahead as the writes. Once it is
         # full of them, the spare is filled while the segment's second half is written.
+        # `current.ahead_at` is the earliest offset for the next step, which `keep_ahead` has set.
         if current.filled < current.size:
             return max(current.ahead_at, current.filled // 2 + 1)
         if spare.refused or spare.filled >= spare.size:
@@ -354,7 +373,10 @@ class Journal:
         if current.offset < due_at:
             return False
         current.ahead_at = current.offset + FILL_BYTES // 3
-        return current.offset - due_at < FILL_BYTES // 2 and (current.fill() or self.spare.fill())
+        overdue_bytes = current.offset - due_at
+        if overdue_bytes >= FILL_BYTES // 2:
+            return False
+        return current.fill() or self.spare.fill()
 
     def close(self) -> None:
         """Sync the last batch, write a mark, sync that, and close the files."""
@@ -388,15 +410,15 @@ class Journal:
         released: list[Path] = []
         for segment_id, closed in sorted(self.closed.items()):
             following = self.closed.get(segment_id + 1)
-            header = following.header if following else self.current.header
+            next_header = following.header if following else self.current.header
             # A segment's entries end where those of the following segment begin.
-            if header.first > index:
+            if next_header.first > index:
                 break
             self.reader.close()
             released.append(closed.extent.path)
             del self.closed[segment_id]
-            first = self.log_index.first_in(segment_id + 1, header.first)
-            self.log_index.forget_segments_before(segment_id + 1, first, header.last_term)
+            first = self.log_index.first_in(segment_id + 1, next_header.first)
+            self.log_index.forget_segments_before(segment_id + 1, first, next_header.last_term)
         return released
 
     def start_segment(self) -> None:
@@ -406,6 +428,7 @@ class Journal:
         self.spare.check_place()
         if self.spare.file < 0:
             self.spare.fill()
+        # Roll only if the spare could be allocated, and the current segment has an entry.
         if self.spare.file >= 0 and self.log_index.last >= self.first_in_current:
             self._roll([])
 
@@ -422,7 +445,8 @@ class Journal:
         first = self.log_index.first
         # A header has the time of the entry before its segment. If no entry came before the oldest
         # segment, that time is 0, and the first entry has to be read instead.
-        if not (oldest.last_time_ns or self._first_entry_ns) and first <= self.log_index.last:
+        is_known = oldest.last_time_ns or self._first_entry_ns
+        if not is_known and first <= self.log_index.last:
             entry = slots.unpack_entry(memoryview(self.read(first, first, 0)))
             self._first_entry_ns = entry.time_ns
         return oldest.last_time_ns or self._first_entry_ns
@@ -433,10 +457,10 @@ class Journal:
         Term and vote stay. The new segment is durable before the old ones are removed.
         """
         self.reader.close()
-        old = self.current
+        previous = self.current
         self.log_index.restart(snapshot.index, snapshot.term, snapshot.time_ns)
-        self._start_segment(old.header.segment_id + 1, old.offset, [], restarts_log=1)
-        self._close_segment(old)
+        self._start_segment(previous.header.segment_id + 1, previous.offset, [], restarts_log=1)
+        self._close_segment(previous)
         obsolete = [closed.extent.path for _, closed in sorted(self.closed.items())]
         self.closed.clear()
         self._remove(obsolete)
@@ -474,16 +498,16 @@ class Journal:
 
     def _roll(self, run: Sequence[Buffer]) -> None:
         """Begin a new segment with this batch, which is durable on return."""
-        old = self.current
-        self._start_segment(old.header.segment_id + 1, old.offset, run)
-        self._close_segment(old)
+        previous = self.current
+        self._start_segment(previous.header.segment_id + 1, previous.offset, run)
+        self._close_segment(previous)
 
-    def _close_segment(self, old: Segment) -> None:
-        self.closed[old.header.segment_id] = ClosedSegment(
-            old.header, Extent(old.path, old.seed, old.offset)
+    def _close_segment(self, segment: Segment) -> None:
+        self.closed[segment.header.segment_id] = ClosedSegment(
+            segment.header, Extent(segment.path, segment.seed, segment.offset)
         )
-        old.cut()
-        old.close()
+        segment.cut()
+        segment.close()
 
     def _start_segment(
         self, segment_id: int, sealed: int, run: Sequence[Buffer], restarts_log: int = 0
@@ -494,7 +518,7 @@ class Journal:
         `sealed` is the offset at which the previous segment ends. `run` is the first batch, and may
         be empty. `restarts_log` is 1 if the earlier segments no longer belong to the log.
         """
-        self._settle_time()
+        self._ensure_last_time()
         log_index = self.log_index
         header = SegmentHeader(
             self.owner.cluster_id,
@@ -514,7 +538,7 @@ class Journal:
         self.current.write_directly(self._buffer)
         self._unsynced = self._marked = False
 
-    def _settle_time(self) -> None:
+    def _ensure_last_time(self) -> None:
         """After a truncation, read the log time from the new last entry."""
         log_index = self.log_index
         if log_index.last_time_ns is None:
@@ -538,10 +562,10 @@ class Journal:
         self.log_index.restart(snapshot.index, snapshot.term, snapshot.time_ns)
         self._start_segment(1, 0, [])
 
-    def _open(self, covered: SnapshotHeader | None, *, founding: bool) -> None:
+    def _open(self, snapshot: SnapshotHeader | None, *, founding: bool) -> None:
         """Recover the log from its segments, or begin an empty log if there are none.
 
-        The steps, in order:
+        `snapshot` is the newest snapshot, here and in the methods below. The steps, in order:
 
             1  Read the segments' headers, and the note, the doubt and the copy.
             2  Fold all records into the index. If there is damage, keep the log up to it, or raise.
@@ -550,10 +574,10 @@ class Journal:
         """
         segments = list_segments(self.directory)
         if not segments:
-            if covered is not None:
+            if snapshot is not None:
                 raise LostJournal(
                     f"{self.directory} holds no journal, but there is a snapshot of entry "
-                    f"{covered.index}: the replica's term and vote are lost, and with them "
+                    f"{snapshot.index}: the replica's term and vote are lost, and with them "
                     "whatever was acknowledged after the snapshot. Put the journal back, make a "
                     "new cluster from the snapshot with `leftfold restore`, or let a new member "
                     "take its place."
@@ -563,40 +587,38 @@ class Journal:
                 self.note.write(self.directory)
             self._start_segment(1, 0, [])
             return
-        self.disk.sync_directory(
-            self.directory
-        )  # An earlier process may have died between a rename and the sync of the directory.
+        # An earlier process may have died between a rename and the sync of the directory.
+        self.disk.sync_directory(self.directory)
         headers = [self._header_of(segment_id, path) for segment_id, path in segments]
         # A crash in `restart_after` may have left segments from before the restart.
         start = max((at for at, header in enumerate(headers) if header.restarts_log), default=0)
-        obsolete, segments, headers = segments[:start], segments[start:], headers[start:]
-        self._refuse_gap(headers[0], covered)
+        obsolete = segments[:start]
+        paths = [path for _, path in segments[start:]]
+        headers = headers[start:]
+        self._refuse_gap(headers[0], snapshot)
         self.log_index.begin(headers[0].first, headers[0].last_term, headers[0].last_time_ns)
         self.note = Note.read(self.directory)
         self.doubt = dropped_batch.read(self.directory)
         self._recovered_copy = vote_copy.read(self.directory)
         try:
-            for (_, path), header, following in zip(segments, headers, headers[1:], strict=False):
-                self._recover_segment(path, header, following.sealed)
-            self._recover_end(segments[-1][1], headers[-1], covered)
+            # Each header records, as `sealed`, where the segment before it ends.
+            for path, header, next_header in zip(paths, headers, headers[1:], strict=False):
+                self._recover_segment(path, header, next_header.sealed)
+            self._recover_end(paths[-1], headers[-1], snapshot)
         except CorruptJournal as damage:
-            self._salvage(
-                damage,
-                [(path, header) for (_, path), header in zip(segments, headers, strict=True)],
-                covered,
-            )
+            self._salvage(damage, list(zip(paths, headers, strict=True)), snapshot)
         self._remove([path for _, path in obsolete])
-        if covered is not None:
-            self._continue_from(covered)
+        if snapshot is not None:
+            self._continue_from(snapshot)
         if self.note is not None:
-            self._keep_promises(self.note, covered)
+            self._restore_from_note(self.note, snapshot)
         self._restore_vote()
 
     def _salvage(
         self,
         damage: CorruptJournal,
         segments: list[tuple[Path, SegmentHeader]],
-        covered: SnapshotHeader | None,
+        snapshot: SnapshotHeader | None,
     ) -> None:
         """Keep the log up to the damage, if there are peers that have the rest. Otherwise raise
         `damage`.
@@ -605,17 +627,20 @@ class Journal:
         its last good record. The note is written first, so that a crash cannot hide the loss.
         """
         log_index = LogIndex()
-        first = segments[0][1]
-        log_index.begin(first.first, first.last_term, first.last_time_ns)
+        _, oldest = segments[0]
+        log_index.begin(oldest.first, oldest.last_term, oldest.last_time_ns)
         salvaged = salvage(segments, log_index, self.disk)
+        # Without any note, term and vote are unknown, and the replica could vote twice.
         note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
-        if note is None or self._is_alone(salvaged.configurations, covered):
+        if note is None or self._is_alone(salvaged.configurations, snapshot):
             raise damage
         # A replica that was already under repair has acknowledged nothing, so it is in no doubt.
         if salvaged.is_torn and self.note is None:
             self._record_doubt(LogEnd(max(note.term, self._recovered_copy.vote.term), ANY_INDEX))
         self.note = note
         self.note.write(self.directory)
+        # `salvaged.at` is the position of the damaged segment. The later ones are removed newest
+        # first, so that a crash leaves no gap in their numbers.
         self._remove([path for path, _ in reversed(segments[salvaged.at + 1 :])])
         log_index.term, log_index.voted_for = self.note.term, self.note.voted_for
         self.log_index = log_index
@@ -633,27 +658,28 @@ class Journal:
         self.mark()
 
     def _is_alone(
-        self, configurations: list[tuple[int, bytes]], covered: SnapshotHeader | None
+        self, configurations: list[tuple[int, bytes]], snapshot: SnapshotHeader | None
     ) -> bool:
         """Return whether this replica has no peer that could repair its log.
 
         An existing note of damage (salvage.py) proves that there are peers, even if the entries by
         which they joined were dropped with the damage.
         """
-        return self.note is None and not self._has_peers(_newest_members(configurations, covered))
+        return self.note is None and not self._has_peers(_newest_members(configurations, snapshot))
 
-    def _keep_promises(self, note: Note, covered: SnapshotHeader | None) -> None:
-        """Write the newest term and vote to the log, before the note of damage, which has them, is
-        removed."""
+    def _restore_from_note(self, note: Note, snapshot: SnapshotHeader | None) -> None:
+        """Write the note's term and vote to the log, unless the log has a later term. The note will
+        be removed after the repair, and the replica must still know its vote then."""
         log_index = self.log_index
         if note.term >= log_index.term:
-            same = note.term == log_index.term  # A vote counts in its own term only.
-            voted_for = note.voted_for or (log_index.voted_for if same else 0)
+            is_same_term = note.term == log_index.term  # A vote counts in its own term only.
+            voted_for = note.voted_for or (log_index.voted_for if is_same_term else 0)
             log_index.term, log_index.voted_for = note.term, voted_for
             self.write(log_index.hard_state_slot())
             self.sync()
-        # If the snapshot includes the last entry that was lost, nothing is left to repair.
-        if covered is not None and note.last_term and covered.index >= note.last:
+        # If the snapshot includes the last entry that was lost, nothing is left to repair. A
+        # `last_term` of 0 means that the note does not know that entry.
+        if snapshot is not None and note.last_term and snapshot.index >= note.last:
             self.bypassed = note
             self.repaired()
 
@@ -683,13 +709,14 @@ class Journal:
             self.doubt = None
 
     def _record_doubt(self, end: LogEnd) -> None:
+        """Record durably that the log may have reached `end`. An older, higher end stays."""
         self.doubt = max(end, self.doubt or end)
         dropped_batch.write(self.directory, self.doubt)
 
-    def _drop_torn_end(self, path: Path, scan: Scan, covered: SnapshotHeader | None) -> None:
+    def _drop_torn_end(self, path: Path, scan: Scan, snapshot: SnapshotHeader | None) -> None:
         """Drop the log's torn end. If it may have been acknowledged, first record that for Raft
         (dropped_batch.py)."""
-        if not self._is_alone(self.log_index.configurations, covered):
+        if not self._is_alone(self.log_index.configurations, snapshot):
             term = max(self.log_index.term, self._recovered_copy.vote.term)
             if end := dropped_batch.doubted_end(scan, term):
                 self._record_doubt(end)
@@ -707,39 +734,38 @@ class Journal:
             self.write(slots.pack_hard_state(copy.term, copy.voted_for, log_index.commit))
             self.sync()
 
-    def _refuse_gap(self, oldest: SegmentHeader, covered: SnapshotHeader | None) -> None:
+    def _refuse_gap(self, oldest: SegmentHeader, snapshot: SnapshotHeader | None) -> None:
         """Raise CorruptJournal if entries between the snapshot and the log are missing."""
-        through = covered.index if covered else 0
-        if oldest.first <= through + 1:
+        snapshot_index = snapshot.index if snapshot else 0
+        if oldest.first <= snapshot_index + 1:
             return
-        coverage = (
-            f"the usable snapshot ends with entry {through}"
-            if covered
-            else ("there is no usable snapshot")
-        )
+        coverage = "there is no usable snapshot"
+        if snapshot:
+            coverage = f"the usable snapshot ends with entry {snapshot_index}"
         raise CorruptJournal(
             self.directory / segment_name(oldest.segment_id - 1),
             0,
-            f"entries {through + 1} to {oldest.first - 1} are missing: the log begins with entry "
+            f"entries {snapshot_index + 1} to {oldest.first - 1} are missing: the log begins with entry "
             f"{oldest.first}, and {coverage}",
         )
 
-    def _continue_from(self, covered: SnapshotHeader) -> None:
+    def _continue_from(self, snapshot: SnapshotHeader) -> None:
         """Make sure that the log continues the snapshot, whose entries are all committed."""
         log_index = self.log_index
-        term = log_index.term_at(covered.index) if covered.index <= log_index.last else 0
+        term = log_index.term_at(snapshot.index) if snapshot.index <= log_index.last else 0
         # If the terms differ, the log ends before the snapshot, or has another entry there. That is
         # expected only if the snapshot came from a peer, or if the log is known to be damaged.
-        if term != covered.term:
-            if not covered.origin and self.note is None:
+        if term != snapshot.term:
+            is_own_snapshot = not snapshot.origin
+            if is_own_snapshot and self.note is None:
                 raise CorruptJournal(
                     self.current.path,
                     0,
-                    f"entry {covered.index} has term {term} in the log, and term {covered.term} in "
+                    f"entry {snapshot.index} has term {term} in the log, and term {snapshot.term} in "
                     "the snapshot that this replica took of it",
                 )
-            self.restart_after(covered)
-        log_index.commit = max(log_index.commit, covered.index)
+            self.restart_after(snapshot)
+        log_index.commit = max(log_index.commit, snapshot.index)
 
     def _header_of(self, segment_id: int, path: Path) -> SegmentHeader:
         with path.open("rb") as file:
@@ -748,52 +774,57 @@ class Journal:
 
     def _recover_segment(self, path: Path, header: SegmentHeader, sealed: int) -> None:
         """Read a segment that is not the last. All of it was durable."""
-        _, rest = self._scan(path, header, sealed)
-        for record in rest:
+        _, last_records = self._scan(path, header, sealed)
+        for record in last_records:
             self._fold(path, header, record)
         self.closed[header.segment_id] = ClosedSegment(header, Extent(path, header.seed, sealed))
 
     def _recover_end(
-        self, path: Path, header: SegmentHeader, covered: SnapshotHeader | None
+        self, path: Path, header: SegmentHeader, snapshot: SnapshotHeader | None
     ) -> None:
         """Read the last segment. Continue in it, or write its last batch again if it has no
         mark.
 
-        `rest` holds the batch that nothing shows to be durable, if there is one. First come three
+        `unmarked` holds the last batch, if no mark shows that it was synced. First come three
         checks that the log has not lost its end: against this replica's own snapshot, against other
         files, and against the segment's length.
         """
-        scan, rest = self._scan(path, header, None)
-        last = rest[-1].last if rest else self.log_index.last
+        scan, unmarked = self._scan(path, header, None)
+        last = unmarked[-1].last if unmarked else self.log_index.last
         # A snapshot's `origin` is 0 if this replica took it. Its entries were then in this log.
-        lost = covered is not None and last < covered.index and not covered.origin
-        if lost and self.note is None:
-            assert covered is not None
+        is_too_short = snapshot is not None and last < snapshot.index and not snapshot.origin
+        if is_too_short and self.note is None:
+            assert snapshot is not None
             raise CorruptJournal(
                 path,
                 scan.bad_offset or scan.length,
                 f"the log ends here with entry {last}, but this replica took a snapshot of entry "
-                f"{covered.index}: entries that were durable are missing",
+                f"{snapshot.index}: entries that were durable are missing",
             )
-        is_alone = self._is_alone(self.log_index.configurations, covered)
-        if is_alone and (proof := self._proof_of_loss(last, rest, covered)):
+        is_alone = self._is_alone(self.log_index.configurations, snapshot)
+        if is_alone and (proof := self._proof_of_loss(last, unmarked, snapshot)):
             reason = f"the log ends here, but {proof}"
-            raise self._damage(path, scan.bad_offset or scan.length, reason)
-        length = path.stat().st_size
-        if length % BLOCK_BYTES and length == (rest[-1].end if rest else scan.synced):
-            # The current segment has whole blocks. When it is complete, it is truncated after its
-            # last record, so there must have been another one after this.
+            raise self._scan_error(path, scan.bad_offset or scan.length, reason)
+        file_length = path.stat().st_size
+        records_end = unmarked[-1].end if unmarked else scan.synced
+        if file_length % BLOCK_BYTES and file_length == records_end:
+            # A segment that is still being written consists of whole blocks. This one was cut off
+            # right after its last record, which happens only once the next segment exists.
             missing = path.with_name(segment_name(header.segment_id + 1))
             raise CorruptJournal(missing, 0, "it is missing, and with it the newest term and vote")
         if scan.verdict == TORN:
-            self._drop_torn_end(path, scan, covered)
+            self._drop_torn_end(path, scan, snapshot)
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(file).st_size
-        end = scan.synced
-        current = self.current = Segment(path, file, header, size, self.disk, offset=end)
-        current.filled = max(end, filled_until(file, size, end))
-        if rest or scan.verdict == TORN:
-            self._start_segment(header.segment_id + 1, end, [record.body for record in rest])
+        synced_end = scan.synced
+        current = self.current = Segment(path, file, header, size, self.disk, offset=synced_end)
+        current.filled = max(synced_end, filled_until(file, size, synced_end))
+        if unmarked or scan.verdict == TORN:
+            # End this segment where it is known to be synced. The new one repeats the unmarked
+            # batch, and leaves out a torn one.
+            self._start_segment(
+                header.segment_id + 1, synced_end, [record.body for record in unmarked]
+            )
             self._close_segment(current)
             self.mark()
         else:
@@ -801,7 +832,7 @@ class Journal:
             current.write_directly(self._buffer)
 
     def _proof_of_loss(
-        self, last: int, unmarked: list[Record], covered: SnapshotHeader | None
+        self, last: int, unmarked: list[Record], snapshot: SnapshotHeader | None
     ) -> str:
         """Describe the evidence in another file that the log has lost its end, or return "" if
         there is none."""
@@ -811,9 +842,9 @@ class Journal:
         votes = [vote for record in unmarked for vote in vote_copy.votes_in(record.body)]
         if copy.vote > max([self._vote, *votes]):
             return f"{copy_name} records a later vote, in term {copy.vote.term}"
-        newest = max(last, covered.index if covered else 0)
-        if self._acknowledged.reaches(newest + 1):
-            return f"the file `acknowledged` shows that entries after {newest} were applied"
+        last_stored = max(last, snapshot.index if snapshot else 0)
+        if self._acknowledged.reaches(last_stored + 1):
+            return f"the file `acknowledged` shows that entries after {last_stored} were applied"
         return ""
 
     def _scan(
@@ -838,16 +869,17 @@ class Journal:
         scan = Scan(content, header.seed, sealed)
         # Each record says up to which offset the file was synced when it was written. A record
         # waits here until a later one shows in that way that it was durable.
-        waiting: list[Record] = []
+        unconfirmed: list[Record] = []
         for record in scan:
-            while waiting and waiting[0].end <= record.synced:
-                self._fold(path, header, waiting.pop(0))
-            waiting.append(record)
+            while unconfirmed and unconfirmed[0].end <= record.synced:
+                self._fold(path, header, unconfirmed.pop(0))
+            unconfirmed.append(record)
         if scan.verdict == CORRUPT:
-            raise self._damage(path, scan.bad_offset, scan.reason)
-        return scan, [record for record in waiting if record.body]
+            raise self._scan_error(path, scan.bad_offset, scan.reason)
+        # A record without a body is a mark, and has nothing for the index.
+        return scan, [record for record in unconfirmed if record.body]
 
-    def _damage(self, path: Path, offset: int, reason: str) -> CorruptJournal:
+    def _scan_error(self, path: Path, offset: int, reason: str) -> CorruptJournal:
         """Return the error for the segment that was just scanned, with that of any failed read."""
         cause = f" ({self._read_error.strerror})" if self._read_error else ""
         return CorruptJournal(path, offset, reason + cause)
@@ -866,12 +898,15 @@ class Journal:
 
 
 def _newest_members(
-    configurations: list[tuple[int, bytes]], covered: SnapshotHeader | None
+    configurations: list[tuple[int, bytes]], snapshot: SnapshotHeader | None
 ) -> bytes:
-    """Return the newest membership on disk, or empty bytes if it has never changed."""
+    """Return the newest membership on disk, or empty bytes if it has never changed.
+
+    `configurations` has the index and the body of each entry that changes the members.
+    """
     if configurations:
         index, body = configurations[-1]
         # A later change may be damaged in the log, and intact in the snapshot.
-        if covered is None or index > covered.index:
+        if snapshot is None or index > snapshot.index:
             return body
-    return covered.membership if covered else b""
+    return snapshot.membership if snapshot else b""

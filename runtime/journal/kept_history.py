@@ -82,8 +82,10 @@ class KeptHistory:
             return
         self._files = self._read(now_ns)
         self.size_bytes, self._is_thin = self._files.size_bytes, False
-        while len(close := self._close_snapshots()) > CLOSE_SNAPSHOTS_MAX:
-            self._remove_start(close[0])
+        crowded = self._crowded_snapshots()
+        while len(crowded) > CLOSE_SNAPSHOTS_MAX:
+            self._remove_start(crowded[0])
+            crowded = self._crowded_snapshots()
         self._own_files = own_files
 
     def remove_useless(self) -> None:
@@ -110,18 +112,16 @@ class KeptHistory:
         # Delete close snapshots first, and then the oldest start. Stop if, without that start, the
         # history would not reach back by the requested age.
         while self.size_bytes > max(0, limits.allowance_bytes - journal_bytes):
-            close = [] if self._is_thin else self._close_snapshots()
-            self._is_thin = not close
-            if close:
-                self._remove_start(close[0])
-            elif (
-                limits.age_ns
-                and starts[1:]
-                and starts[-1].time_ns - starts[1].time_ns < limits.age_ns
-            ):
-                return
-            else:
-                self._remove_start(0)
+            crowded = [] if self._is_thin else self._crowded_snapshots()
+            self._is_thin = not crowded
+            if crowded:
+                self._remove_start(crowded[0])
+                continue
+            if limits.age_ns and len(starts) > 1:
+                reach_without_oldest_ns = starts[-1].time_ns - starts[1].time_ns
+                if reach_without_oldest_ns < limits.age_ns:
+                    return
+            self._remove_start(0)
 
     def forget(self, forgetting: Forgetting, period_ns: int, now_ns: int) -> None:
         """Delete what `--forget-after` requires, given its period of `period_ns`."""
@@ -141,15 +141,19 @@ class KeptHistory:
         if not self.size_bytes:
             return 0
         start = self._files.starts[0]
-        if not (start.index and forgetting.marks):
+        # A *sweep* is the pass over all actors that removes what `--forget-after` has expired.
+        # `forgetting.marks` dates the recent sweeps. A start at index 0 has no snapshot, so only
+        # its log counts.
+        if not start.index or not forgetting.marks:
             return start.segment_ns
         if start.index < forgetting.marks[0].index:
-            # A *sweep* is the pass over all actors that removes what `--forget-after` has expired.
             # Until the first sweep, the state could hold events and replies of any age.
             return 0
         return min(start.segment_ns, forgetting.oldest_ns_in(start.index))
 
     def _read(self, now_ns: int) -> HistoryFiles:
+        """Read the files' headers. An unreadable file raises OSError for UNREADABLE_MINUTES_MAX,
+        and then counts as damaged."""
         try:
             files = read_history_files(self.replica, self.owner)
         except FileNotFoundError:
@@ -162,15 +166,17 @@ class KeptHistory:
         self._unreadable_ns = None
         return files
 
-    def _close_snapshots(self) -> list[int]:
+    def _crowded_snapshots(self) -> list[int]:
         """Return the positions in `starts` of the snapshots that lie close to others. The least
         useful comes first: the one whose neighbors are closest in time."""
         starts = self._files.starts
-        spans = [
-            (after.time_ns - before.time_ns, at)
-            for at, (before, after) in enumerate(zip(starts, starts[2:], strict=False), 1)
-            if starts[at].snapshot and before.log_bytes - after.log_bytes < self.limits.close_bytes
-        ]
+        spans: list[tuple[int, int]] = []
+        for at in range(1, len(starts) - 1):
+            before, after = starts[at - 1], starts[at + 1]
+            # `log_bytes` is the size of the log from a start on, so it is less for a later start.
+            bytes_between = before.log_bytes - after.log_bytes
+            if starts[at].snapshot and bytes_between < self.limits.close_bytes:
+                spans.append((after.time_ns - before.time_ns, at))
         return [at for _, at in sorted(spans)]
 
     def _remove_start(self, at: int) -> int:
@@ -179,8 +185,10 @@ class KeptHistory:
         start = starts[at]
         freed_bytes = self._unlink(start.snapshot, start.snapshot_bytes) if start.snapshot else 0
         starts[at] = evolve(start, snapshot=None, snapshot_bytes=0)
-        others = starts[:at] + starts[at + 1 :]
-        while segments and (not others or segments[0].id < others[0].segment_id):
+        remaining_starts = starts[:at] + starts[at + 1 :]
+        while segments and (
+            not remaining_starts or segments[0].id < remaining_starts[0].segment_id
+        ):
             freed_bytes += self._unlink(segments[0].path, segments[0].size_bytes)
             del segments[0]
         # Remove this last. If a segment cannot be deleted, the start still tells how old it is.

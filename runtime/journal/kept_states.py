@@ -15,6 +15,9 @@ it needs, even after a crash. A kept state (kept_files.py) is deleted:
 Kept states and the history both consist of hard links, and may share files. None of this is
 replicated, and no failure here stops the replica. The files are handled in the snapshot writer's
 thread, in order with its removals of segments and snapshots.
+
+`keep` chooses the files of a new kept state, and has the thread link them (`_create`). `poll` has
+the thread do a review (`_review`). The thread queues its messages in `_reports` for `poll` to send.
 """
 
 import os
@@ -55,7 +58,8 @@ class KeptStates:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     forgetting: Forgetting = field(factory=Forgetting, init=False)
-    """The state of forgetting, as logic last reported it."""
+    """The period of `--forget-after`, and the dates of the *sweeps*, which are the entries that
+    remove expired data from the state. Logic reports both."""
     _may_have_files: bool = field(init=False)
     """False as long as nothing has ever been kept, so that no review is needed."""
     _states: list[KeptState] = field(factory=list[KeptState], init=False)
@@ -80,28 +84,31 @@ class KeptStates:
         if not self.period_ns:
             return
         # The state is the last snapshot before the release, and the log from that snapshot on.
-        snapshots = [each for each in writer.store.regular if each.index < release.index][-1:]
-        first = snapshots[0].index + 1 if snapshots else 1
+        earlier = [stored for stored in writer.store.regular if stored.index < release.index]
+        snapshot = earlier[-1] if earlier else None
+        first_needed = 1 if snapshot is None else snapshot.index + 1
         if journal.first_in_current <= release.index:
             # Link only closed segments, since a recovery may truncate the current one.
             journal.start_segment()
         closed = [segment for _, segment in sorted(journal.closed.items())]
-        # Drop the segments that end before the entry `first`.
-        while len(closed) > 1 and closed[1].header.first <= first:
+        # Drop the segments that end before the entry `first_needed`.
+        while len(closed) > 1 and closed[1].header.first <= first_needed:
             del closed[0]
         if journal.first_in_current <= release.index:
             # `start_segment` has not begun a new segment.
             self._warn_not_kept(release, "the disk is nearly full")
-        elif not closed or closed[0].header.first > first:
+        elif not closed or closed[0].header.first > first_needed:
             self._warn_not_kept(release, "the leader's snapshot has replaced this replica's log")
         else:
             # Find how far back the data in these files may reach, for `--forget-after`. A time of 0
             # is unknown.
             dates_ns = [closed[0].header.last_time_ns or journal.begin_ns, release.oldest_event_ns]
-            if snapshots and self.forgetting.marks:
-                dates_ns.append(self.forgetting.oldest_ns_in(snapshots[0].index))
-            kept = KeptState(release, min(filter(None, dates_ns), default=release.time_ns))
-            files = [each.path for each in snapshots] + [each.extent.path for each in closed]
+            if snapshot is not None and self.forgetting.marks:
+                dates_ns.append(self.forgetting.oldest_ns_in(snapshot.index))
+            oldest_ns = min(filter(None, dates_ns), default=release.time_ns)
+            kept = KeptState(release, oldest_ns)
+            files: list[Path] = [] if snapshot is None else [snapshot.path]
+            files += [segment.extent.path for segment in closed]
             writer.run(partial(self._create, kept, files))
 
     def poll(
@@ -109,14 +116,17 @@ class KeptStates:
     ) -> None:
         """Have the thread delete what must go. `missing_bytes` says how much room the journal lacks,
         given the bytes that only the kept files use."""
+        # Publish what would keep this replica from saving the state, if a release came now.
         obstacle = KeepingObstacle.DISK_SHORT if missing_bytes(0) else KeepingObstacle.NONE
-        obstacle = obstacle if self.period_ns else KeepingObstacle.TURNED_OFF
+        if not self.period_ns:
+            obstacle = KeepingObstacle.TURNED_OFF
         self.counters.words["keeping_obstacle"][0] = obstacle
         while self._reports:
             self.report(self._reports.popleft())
         if self._may_have_files and not self._is_reviewing:
             self._is_reviewing = True
             first_id = min(journal.closed, default=journal.current.header.segment_id)
+            # This value is only compared: it changes when the replica has removed one of its files.
             own_files = first_id, writer.store.kept
             writer.run(partial(self._review, own_files, journal.written_bytes, missing_bytes))
 
@@ -151,16 +161,16 @@ class KeptStates:
         self, own_files: object, journal_bytes: int, missing_bytes: Callable[[int], int]
     ) -> None:
         try:
-            # Run each part on its own, so that a failure of one does not make the files of another
+            # Run each step on its own, so that a failure of one does not make the files of another
             # outlive their period.
-            for part in (
+            for step in (
                 partial(self._review_history, own_files, journal_bytes),
                 self.history.remove_useless,
                 partial(self._review_states, own_files),
                 partial(self._make_room, missing_bytes),
             ):
                 try:
-                    part()
+                    step()
                 except FileNotFoundError:  # An operator or the main loop has just removed a file.
                     self._listed = None
                 except OSError as error:
@@ -187,8 +197,11 @@ class KeptStates:
         history.fit(journal_bytes)
 
     def _review_states(self, own_files: object) -> None:
+        """Delete the kept states that have expired, and update the recorded end of the others,
+        which moves when an option changes."""
         names = set(os.listdir(self._directory)) if self._directory.exists() else None
-        if (listed := (own_files, names, self.history.size_bytes)) != self._listed:
+        listed = (own_files, names, self.history.size_bytes)
+        if listed != self._listed:
             kept_files.remove_incomplete(self.replica)
             self._states = kept_files.list_kept(self.replica)
             self._own_bytes, self._listed = self._count_own_bytes(), listed
@@ -196,7 +209,8 @@ class KeptStates:
             if reason := self._expiry(kept):
                 self._remove(kept, "notice", reason)
         for kept in self._states:
-            if kept.until_ns != (end_ns := self._end_ns(kept)):
+            end_ns = self._end_ns(kept)
+            if kept.until_ns != end_ns:
                 self._listed = None
                 directory = kept.directory_in(self.replica)
                 kept_files.write_record(directory, evolve(kept, until_ns=end_ns))
@@ -222,6 +236,7 @@ class KeptStates:
         return self.forgetting.period_ns or self.forget_after_ns
 
     def _now_ns(self) -> int:
+        """Return the time, but none before the last sweep, in case this clock is behind."""
         return max(self.clock.wall_ns(), self.forgetting.swept.time_ns)
 
     def _end_ns(self, kept: KeptState) -> int:
@@ -262,7 +277,9 @@ class KeptStates:
             indexes[at] = newest[at].release.index if at < len(newest) else 0
 
     def _warn_once(self, warning: str, kind: object = None) -> None:
-        if (key := kind or warning) not in self._warnings:
+        """Warn unless this `kind` of warning was given before. By default the text is the kind."""
+        key = kind or warning
+        if key not in self._warnings:
             self._warnings.add(key)
             self._reports.append({"warning": warning})
 

@@ -5,8 +5,9 @@ body is a run of *slots*, which are typed messages: ENTRY, TRUNCATE, or HARD_STA
 and commit. To *fold* a record is to update the index with it.
 
 The journal updates it with each batch that it writes, and with each record that it reads during
-recovery. Only slot headers are parsed, except for SKIP and CONFIGURATION entries: a replica must
-know the skipped commands and the membership before it replays anything.
+recovery. Only slot headers are parsed, except for two kinds of entry. A SKIP entry names a command
+that is not to be run, and a CONFIGURATION entry changes the membership. A replica must know both
+before it replays anything.
 
 If an ENTRY has the index of an existing one, it replaces the log from there on, as TRUNCATE does. A
 batch that would replace a committed entry, or leave a gap, raises `Inconsistent`: it is a bug or
@@ -117,7 +118,8 @@ class LogIndex:
         first_index = self.fold_common_case(run, segment, offset)
         if first_index is not None:
             return first_index
-        first_index, at, end = 0, 0, len(run)
+        first_index = 0
+        at, end = 0, len(run)
         unpack, header_bytes = slots.HEADER.unpack_from, slots.HEADER_BYTES
         while at < end:
             length, kind, _ = unpack(run, at)
@@ -136,9 +138,9 @@ class LogIndex:
                 if entry_kind == EntryKind.SKIP:
                     if length < slots.ENTRY_HEADER_BYTES + SKIP_BODY.size:
                         raise Inconsistent(f"entry {index} is a SKIP of only {length} bytes")
-                    self.skips.append(
-                        (index, *SKIP_BODY.unpack_from(run, at + slots.ENTRY_HEADER_BYTES)[:2])
-                    )
+                    skip = SKIP_BODY.unpack_from(run, at + slots.ENTRY_HEADER_BYTES)
+                    skipped_index, skipped_ordinal = skip[:2]
+                    self.skips.append((index, skipped_index, skipped_ordinal))
                 elif entry_kind == EntryKind.CONFIGURATION:
                     body = bytes(run[at + slots.ENTRY_HEADER_BYTES : at + length])
                     self.configurations.append((index, body))
@@ -162,7 +164,7 @@ class LogIndex:
         The common case is a run of hard states and of entries that continue the log in its last
         term. Return None for any other run; then nothing has changed.
         """
-        if offset >= self.place_at(segment):
+        if offset >= self.place_at(segment):  # A place is due, which this route does not add.
             return None
         fold = self._fold
         with ffi.from_buffer(run) as pointer:
@@ -213,9 +215,9 @@ class LogIndex:
             self.skips.pop()
         while self.configurations and self.configurations[-1][0] >= index:
             self.configurations.pop()
-        keep = bisect_right(self.place_indexes, index - 1)
+        kept_count = bisect_right(self.place_indexes, index - 1)
         for column in (self.place_indexes, self.place_segments, self.place_offsets):
-            del column[keep:]
+            del column[kept_count:]
         self.last, self.last_time_ns = index - 1, None
         self.first = min(self.first, index)
         self.truncations += 1
@@ -240,19 +242,19 @@ class LogIndex:
         Entries `begin` to `limit - 1` are in that segment, from the record at `offset` on.
         """
         assert self.first <= index <= self.last
-        at = bisect_right(self.place_indexes, index) - 1
-        following = at + 1
+        row = bisect_right(self.place_indexes, index) - 1
+        next_row = row + 1
         limit = (
-            self.place_indexes[following] if following < len(self.place_indexes) else self.last + 1
+            self.place_indexes[next_row] if next_row < len(self.place_indexes) else self.last + 1
         )
-        begin = self.place_indexes[at]
-        return begin, limit, self.place_segments[at], self.place_offsets[at]
+        begin = self.place_indexes[row]
+        return begin, limit, self.place_segments[row], self.place_offsets[row]
 
     def first_in(self, segment: int, default: int) -> int:
         """Return the first entry in this segment or a later one, or `default` if there is
         none."""
-        at = bisect_left(self.place_segments, segment)
-        return self.place_indexes[at] if at < len(self.place_indexes) else default
+        row = bisect_left(self.place_segments, segment)
+        return self.place_indexes[row] if row < len(self.place_indexes) else default
 
     def forget_segments_before(self, segment: int, first: int, last_term: int) -> None:
         """Forget the segments before `segment`. The log then begins with entry `first`."""
@@ -260,7 +262,7 @@ class LogIndex:
         for column in (self.place_indexes, self.place_segments, self.place_offsets):
             del column[:count]
         # The term of the new first entry may have begun earlier. Its boundary moves up to `first`.
-        boundaries = [pair for pair in self.boundaries if pair[0] > first]
+        boundaries = [(begin, term) for begin, term in self.boundaries if begin > first]
         if self.last >= first:
             boundaries.insert(0, (first, self.term_at(first)))
         self.boundaries[:] = boundaries
@@ -274,7 +276,9 @@ class LogIndex:
         """Return the term of an entry, which may also be `first - 1`."""
         assert self.first - 1 <= index <= self.last
         origin = (0, self.origin_term)
-        return max((pair for pair in self.boundaries if pair[0] <= index), default=origin)[1]
+        begun = (boundary for boundary in self.boundaries if boundary[0] <= index)
+        _, term = max(begun, default=origin)
+        return term
 
     def recovered(self) -> slots.Recovered:
         """Return the summary for consensus. `last_time_ns` must be known."""

@@ -25,13 +25,18 @@ A batch is written by one of three routes:
 
     1  The loop sleeps in C, which writes ordinary batches as they arrive (`run_fast_path`).
     2  `work` finds a batch in the ring, and has C write that one (`_take_batch`).
-    3  Python writes what C has left, such as a batch with requests in it (`_execute`).
+    3  Python writes what C has left, such as a batch with requests (`_write_and_take_requests`).
 
 Two kinds of snapshot arrive here. The replica's own comes from a child of logic, through the socket
 `packets`. The leader's comes in chunks on `persist`. The thread checks both kinds, and
 `_settle_snapshot` reports the outcome.
 
-A message in a ring is a *slot*. No slot may exceed an eighth of its ring, hence `capacity // 8`.
+A message in a ring is a *slot*, and a *run* is the series of slots that is read or written at once.
+No slot may exceed an eighth of its ring, hence `capacity // 8`. A *segment* is one file of the log,
+and the *store* is the directory of snapshots.
+
+`JournalProcess` has its methods in this order: the main loop, writing batches, the leader's
+snapshot, requests and their answers, this replica's own snapshots, and disk space and metrics.
 """
 
 import socket
@@ -93,15 +98,25 @@ _REQUESTS = (
     slots.REPAIRED,
     slots.NEW_SEGMENT,
 )
-_STEPS = (slots.STORE_CHUNK, slots.RESTART)
-"""Slots that are not written to the log, but need work on the disk, in the order of the batch."""
+"""Slots that consensus sends between the entries, and that are not written to the log:
+
+    READ, READ_CHUNK    send entries, or a chunk of a snapshot for a peer, on `read`
+    RESTORE             send a snapshot's content to logic
+    DISCARD             the entries before an index are no longer needed
+    DAMAGED, REPAIRED   the log has lost entries, or has them all again
+    NEW_SEGMENT         end the current segment
+"""
+_TRANSFER_STEPS = (slots.STORE_CHUNK, slots.RESTART)
+"""The slots that install the leader's snapshot: write a chunk of it, and continue the log after it.
+They are not written to the log either, but consensus gets a PERSISTED for them."""
 PERSIST, SNAPSHOT = 1, 2
 """The two input rings, as bits of `Inputs.ready`."""
 
 
 @define
 class Request:
-    """A READ that is not yet complete. `next` is the next entry to send."""
+    """A READ that is not yet complete. The entries `next` to `last` remain to be sent, in pieces of
+    at most `piece_bytes`. Each entry gets the READ's `tag`, by which consensus recognizes it."""
 
     next: int
     last: int
@@ -189,11 +204,11 @@ class JournalProcess:
     snapshot_sender: SnapshotSender = field(init=False)
     _chunk: bytes | None = field(default=None, init=False)
     """A piece of a snapshot for which `restore` had no space yet."""
-    _writing: int = field(default=0, init=False)
+    _child_index: int = field(default=0, init=False)
     """The index of the snapshot that a child of logic is writing, or 0."""
     _undecided: int = field(default=0, init=False)
     """The number of snapshots that the snapshot writer has not finished."""
-    _discard: int = field(default=0, init=False)
+    _discard_before: int = field(default=0, init=False)
     """Consensus no longer needs the entries before this index."""
     _wrote_ns: int = field(default=0, init=False)
     """When the last batch was handled."""
@@ -223,6 +238,7 @@ class JournalProcess:
                 membership=newest.header.membership,
                 snapshot_file_bytes=newest.file_bytes,
             )
+        # The summary is the first answer on `read`. It may need several slots.
         slot = slots.pack_recovered(recovered)
         self._answer, *rest = slots.recovered_parts(slot, self.read.capacity // 8)
         self._requests.extend(rest)
@@ -250,11 +266,11 @@ class JournalProcess:
             if self._durable or self._reports:
                 done += self._send_reports()
             if self._answer or self._requests:
-                done += self._serve()
+                done += self._send_answer()
             if self._restores:
-                done += self._restore()
+                done += self._send_restore_piece()
             if ready & SNAPSHOT:
-                done += self._take_snapshot()
+                done += self._take_snapshot_slots()
             if self._undecided:
                 done += self._settle_snapshot()
             if done:
@@ -266,9 +282,11 @@ class JournalProcess:
             now_ns = self.clock.monotonic_ns()
             self._check_space(now_ns)
             quiet_ns = now_ns - self._wrote_ns
-            chore = self.journal.prepare if quiet_ns >= IDLE_NS else self.journal.mark
-            done = int(quiet_ns >= QUIET_NS and chore()) or self._settle_snapshot()
-            return done or self._send_reports()
+            if quiet_ns >= QUIET_NS:
+                chore = self.journal.prepare if quiet_ns >= IDLE_NS else self.journal.mark
+                done = int(chore())
+            # Stop at the first of these that finds something to do.
+            return done or self._settle_snapshot() or self._send_reports()
         except JournalFailed as failure:
             self._fail(failure.tag, failure.sentence)
             raise
@@ -285,7 +303,9 @@ class JournalProcess:
         unsent = self._durable or self._reports or self._answer or self._requests or self._restores
         if unsent or self._undecided:
             return False
-        timeout_ns, bytes_max = self.sleep_ns(), SPACE_CHECK_BYTES - self._unchecked_bytes
+        timeout_ns = self.sleep_ns()
+        # C must return in time for the next check of the disk space, by bytes and by the clock.
+        bytes_max = SPACE_CHECK_BYTES - self._unchecked_bytes
         until_ns = min(self._space_check_ns, self.clock.monotonic_ns() + SLEEP_NS_MAX)
         try:
             taken = self._batch_writer.wait(
@@ -334,16 +354,15 @@ class JournalProcess:
         size = len(run)
         if not size:
             return 0
-        written = self._execute(run)
+        written = self._write_and_take_requests(run)
         run.release()
         self.persist.release(size)
         if written:
             self._on_durable(size, self.clock.monotonic_ns(), sent=False)
         else:
-            self._persist_bytes, self._wrote_ns = (
-                self._persist_bytes + size,
-                self.clock.monotonic_ns(),
-            )
+            # The run had only requests, so there is no PERSISTED to send.
+            self._wrote_ns = self.clock.monotonic_ns()
+            self._persist_bytes += size
         return 1
 
     def _on_durable(self, size: int, wrote_ns: int, *, sent: bool) -> None:
@@ -351,49 +370,54 @@ class JournalProcess:
 
         `sent` says that C has already sent the PERSISTED slot.
         """
-        self._persist_bytes, self._wrote_ns = self._persist_bytes + size, wrote_ns
+        self._persist_bytes += size
+        self._wrote_ns = wrote_ns
         if not sent:
             log = self.journal.log_index
             self._durable = slots.pack_persisted(log.last_term, log.last, self._persist_bytes)
             self._send_reports()  # Sent at once, since clients wait for it.
-            self._count()
+            self._count_batches()
         self._unchecked_bytes += size
         if self._wrote_ns >= self._space_check_ns or self._unchecked_bytes >= SPACE_CHECK_BYTES:
             self._check_space(self._wrote_ns)
 
-    def _execute(self, run: memoryview) -> bool:
+    def _write_and_take_requests(self, run: memoryview) -> bool:
         """Write the run's entries to disk, in order, and add its requests to the queue.
 
         Return whether anything was written.
 
-        A *run* is a series of *slots*, the messages in a ring. The requests among them do not
-        belong in the log, so they are cut out, and the remaining `parts` are written as one batch.
+        The requests among the slots do not belong in the log, so they are cut out. The stretches of
+        the run between them, the `parts`, are written together as one batch:
+
+            ENTRY ENTRY  READ  ENTRY HARD_STATE
+            [ part 1  ]        [    part 2    ]
         """
         parts: list[memoryview] = []
         chunks: list[StoreChunk] = []
         written = False
-        # `at` is the offset of the current slot, and `start` that of the part being collected.
-        start = at = 0
+        # Both are offsets in the run.
+        part_start = slot_start = 0
         for kind, tag, slot in slots.slots_of(run):
-            following = at + slots.padded(len(slot))
-            if kind in _REQUESTS or kind in _STEPS:
-                if start < at:
-                    parts.append(run[start:at])
-                start = following
+            slot_end = slot_start + slots.padded(len(slot))
+            if kind in _REQUESTS or kind in _TRANSFER_STEPS:
+                if part_start < slot_start:
+                    parts.append(run[part_start:slot_start])
+                part_start = slot_end
                 if kind in _REQUESTS:
                     self._take_request(kind, tag, slot)
                 elif kind == slots.STORE_CHUNK:
-                    chunks.append(self._store(slot))
+                    chunks.append(self._store_chunk(slot))
                 else:
                     # A RESTART may drop the log, so the slots before it are written first.
                     self._write(parts)
                     parts = []
                     self._restart(slot)
-                written = written or kind in _STEPS
+                if kind in _TRANSFER_STEPS:
+                    written = True
             slot.release()
-            at = following
-        if start < at:
-            parts.append(run[start:at])
+            slot_start = slot_end
+        if part_start < slot_start:
+            parts.append(run[part_start:slot_start])
         written = written or bool(parts)
         self._write(parts)
         if chunks:
@@ -401,6 +425,7 @@ class JournalProcess:
         return written
 
     def _write(self, parts: list[memoryview]) -> None:
+        """Write and sync one batch, and release its parts, which are views into the ring."""
         if not parts:
             return
         size = sum(len(part) for part in parts)
@@ -417,7 +442,7 @@ class JournalProcess:
 
     # A snapshot from the leader
 
-    def _store(self, slot: memoryview) -> StoreChunk:
+    def _store_chunk(self, slot: memoryview) -> StoreChunk:
         """Write one chunk of the leader's snapshot. Return the chunk without its data, which is a
         view into the ring."""
         chunk = unpack_store_chunk(slot)
@@ -432,17 +457,18 @@ class JournalProcess:
 
     def _settle_chunks(self, chunks: list[StoreChunk]) -> None:
         """Make the chunks durable. After the last one, let the snapshot writer check the file."""
+        newest = chunks[-1]
         reason = self.snapshot_receiver.sync()
         if reason:
             self._report(
-                pack_received(ReceivedSnapshot(chunks[-1].index, reason=self._truncated(reason)))
+                pack_received(ReceivedSnapshot(newest.index, reason=self._truncated(reason)))
             )
-        path = self.snapshot_receiver.finished(chunks[-1]) if chunks[-1].last else None
+        path = self.snapshot_receiver.finished(newest) if newest.last else None
         if path is not None:
             self._undecided += 1
-            self.snapshot_writer.adopt(chunks[-1].index, path)
+            self.snapshot_writer.adopt(newest.index, path)
 
-    def _adopted(self, outcome: Outcome) -> None:
+    def _report_adopted(self, outcome: Outcome) -> None:
         """Report the result of checking a snapshot from the leader."""
         snapshot = outcome.kept
         if snapshot is None:
@@ -473,6 +499,8 @@ class JournalProcess:
         assert header.term == term
         self.journal.restart_after(header)
 
+    # Requests and their answers
+
     def _take_request(self, kind: int, tag: int, slot: memoryview) -> None:
         """Handle a request that came between the entries, or add it to the queue."""
         if kind == slots.READ:
@@ -500,9 +528,9 @@ class JournalProcess:
             self.snapshot_receiver.abandon_if_obsolete()
         else:
             # The only kind left is DISCARD.
-            self._discard = max(self._discard, slots.unpack_discard(slot))
-            self.snapshot_sender.release_before(self._discard)
-            self._release()
+            self._discard_before = max(self._discard_before, slots.unpack_discard(slot))
+            self.snapshot_sender.release_before(self._discard_before)
+            self._release_segments()
 
     def _send_reports(self) -> int:
         """Send PERSISTED first, and then the other reports, as far as there is space."""
@@ -519,7 +547,7 @@ class JournalProcess:
         assert len(self._reports) < REPORTS_MAX, "consensus does not read `persisted`"
         self._reports.append(slot)
 
-    def _serve(self) -> int:
+    def _send_answer(self) -> int:
         """Send one piece of the answer to the oldest request."""
         if not self._answer:
             if not self._requests:
@@ -540,7 +568,8 @@ class JournalProcess:
             self._requests.popleft()
             return pack_chunk(request, self.snapshot_sender.read(request))
         piece = self._next_piece(request)
-        # A READ with such a tag gets only one piece, followed by a slot that says so.
+        # By a high tag, consensus asks for only one piece, followed by READ_DONE. Any other READ
+        # stays in the queue until it has no entries left.
         if request.tag >= slots.SINGLE_BATCH_TAG_MIN:
             self._requests.popleft()
             return piece + pack_read_done(request.tag)
@@ -551,6 +580,7 @@ class JournalProcess:
     def _next_piece(self, request: Request) -> bytearray:
         """Return the next entries of a READ, with its tag, or none if it is complete."""
         bytes_max = min(READ_PIECE_BYTES, self.read.capacity // 4, request.piece_bytes)
+        # Skip the entries that are no longer in the log.
         request.next = max(request.next, self.journal.log_index.first)
         run = self.journal.read(request.next, request.last, bytes_max)
         at, end = 0, len(run)
@@ -563,7 +593,7 @@ class JournalProcess:
             at += slots.padded(length)
         return run
 
-    def _restore(self) -> int:
+    def _send_restore_piece(self) -> int:
         """Send logic one piece of the snapshot that it loads."""
         if not self._restores:
             return 0
@@ -577,16 +607,18 @@ class JournalProcess:
             return 0
         return 1
 
-    def _take_snapshot(self) -> int:
+    # This replica's own snapshots
+
+    def _take_snapshot_slots(self) -> int:
         """Read logic's reports on the child that writes a snapshot, and on what is to be kept."""
         run = self.snapshot.peek()
         if not run:
             return 0
         for kind, tag, slot in slots.slots_of(run):
             if kind == slots.SNAPSHOT_BEGUN:
-                self._writing, _ = slots.unpack_snapshot_begun(slot)
+                self._child_index, _ = slots.unpack_snapshot_begun(slot)
                 self._undecided += 1
-                self.snapshot_writer.begin(self._writing, is_interim=tag == slots.INTERIM)
+                self.snapshot_writer.begin(self._child_index, is_interim=tag == slots.INTERIM)
             elif kind == slots.KEEP_STATE and self.kept_states:
                 self.kept_states.keep(unpack_keep_state(slot), self.journal, self.snapshot_writer)
             elif kind == slots.FORGETTING and self.kept_states:
@@ -594,11 +626,11 @@ class JournalProcess:
             else:
                 assert kind == slots.SNAPSHOT_ENDED, f"snapshot carried a slot of type {kind}"
                 index, status = slots.unpack_snapshot_ended(slot)
-                if index == self._writing:
-                    self._writing = 0
+                if index == self._child_index:
+                    self._child_index = 0
                     self.snapshot_writer.ended(index, status)
-                elif status:
-                    self._not_taken(index, "the writer process could not be started")
+                elif status:  # No SNAPSHOT_BEGUN came before, so there never was a child.
+                    self._report_not_taken(index, "the writer process could not be started")
         self.snapshot.release(len(run))
         return 1
 
@@ -609,37 +641,38 @@ class JournalProcess:
             return 0
         self._undecided -= 1
         if outcome.adopted:
-            self._adopted(outcome)
+            self._report_adopted(outcome)
         elif outcome.kept is None:
-            self._not_taken(outcome.index, outcome.reason)
+            self._report_not_taken(outcome.index, outcome.reason)
         else:
-            self._taken(outcome)
+            self._report_taken(outcome)
         return 1
 
-    def _taken(self, outcome: Outcome) -> None:
+    def _report_taken(self, outcome: Outcome) -> None:
         assert outcome.kept is not None
         state = slots.SnapshotState(
             outcome.index, outcome.kept.file_bytes, self.store.keep_from, tag=slots.VERIFIED
         )
         self._report(slots.pack_snapshot_state(state))
-        self._release()
+        self._release_segments()
 
-    def _not_taken(self, index: int, reason: str) -> None:
+    def _report_not_taken(self, index: int, reason: str) -> None:
         reason = self._truncated(reason)
         state = slots.SnapshotState(index, 0, self.store.keep_from, reason, slots.NOT_TAKEN)
         self._report(slots.pack_snapshot_state(state))
 
     def _truncated(self, text: str) -> str:
-        """Truncate a string so that it fits into a slot of `persisted`."""
+        """Truncate a string so that it fits into a slot of `persisted`, with 64 bytes to spare for
+        the slot's other fields."""
         return text.encode()[: self.persisted.capacity // 8 - 64].decode(errors="ignore")
 
-    def _release(self) -> None:
+    def _release_segments(self) -> None:
         """Remove the segments that are no longer needed.
 
         The entries after the older of the two newest regular snapshots are kept. If there is only
         one, all entries are kept.
         """
-        released = self.journal.release_before(min(self._discard, self.store.keep_from))
+        released = self.journal.release_before(min(self._discard_before, self.store.keep_from))
         if released:
             self.snapshot_writer.remove(released)
         self._publish_oldest_files()
@@ -652,6 +685,8 @@ class JournalProcess:
             counters["oldest_snapshot_index"].set(kept[0].index if kept else 0)
             counters["log_begin_ms"].set(self.journal.begin_ns // 1_000_000)
 
+    # Disk space and metrics
+
     def _check_space(self, now_ns: int) -> None:
         """Check the free space on disk, about once a second or after each MiB."""
         if now_ns < self._space_check_ns and self._unchecked_bytes < SPACE_CHECK_BYTES:
@@ -660,14 +695,14 @@ class JournalProcess:
         if self.disk_space.poll():
             tag = slots.DISK_LOW if self.disk_space.low else slots.DISK_FREE
             self._report(slots.pack_disk_space(tag, self._truncated(self.disk_space.message)))
-            self.journal.spare.refused = (
-                self.disk_space.low
-                # No spare segment is prepared while the disk is low, since the remaining space is
-                # reserved for snapshots.
-            )
+            # No spare segment is prepared while the disk is low, since the remaining space is
+            # reserved for snapshots.
+            self.journal.spare.refused = self.disk_space.low
         if self.repeats_votes:
             # Try again, since the disk may have been too full for the vote's second copy.
             self.journal.repeat_vote()
+        # An *interim* snapshot is an extra one that only shortens the next start. Publish whether
+        # the disk has room for one.
         has_room = self.snapshot_writer.reserve_room(self.disk_space)
         if self.counters is not None:
             self.counters.words["room_for_interim"][0] = has_room
@@ -678,12 +713,14 @@ class JournalProcess:
         self._publish_oldest_files()
         if self.kept_states:
             # Kept states must leave room for another segment and another snapshot.
-            snapshot_bytes = max((each.file_bytes for each in self.store.kept), default=0)
+            snapshot_bytes = max((snapshot.file_bytes for snapshot in self.store.kept), default=0)
             needed_bytes = self.journal.segment_bytes + snapshot_bytes
             missing_bytes = partial(self.disk_space.missing_bytes, needed_bytes)
             self.kept_states.poll(self.journal, self.snapshot_writer, missing_bytes)
 
     def _use(self) -> DiskUse:
+        """Add up the space in use. The *spare*, which will be the next segment, counts as used once
+        its file exists, and as needed next until then."""
         spare = self.journal.spare
         used = self.journal.file_bytes + self.store.file_bytes + self.snapshot_writer.written_bytes
         if spare.file >= 0:
@@ -697,7 +734,7 @@ class JournalProcess:
         slot = slots.HEADER.pack(slots.HEADER_BYTES + len(text), slots.FAILED, tag) + text
         self.persisted.write(slot + bytes(-len(slot) % 8))
 
-    def _count(self) -> None:
+    def _count_batches(self) -> None:
         """Record the batches that Python has written. The C writer records its own."""
         written, self._uncounted = self._uncounted, []
         if self.counters is None:

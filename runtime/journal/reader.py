@@ -86,21 +86,24 @@ class Reader:
         Return (next index, whether the run is full).
         """
         while index < stop:
-            body, following = self._record(segment, offset)
-            for actual, start, end in _entries(body):
-                if actual < index:
+            body, next_offset = self._record(segment, offset)
+            for stored_index, start, end in _entries(body):
+                if stored_index < index:
                     continue
-                if actual >= stop:
+                if stored_index >= stop:
                     break
-                if actual != index:
-                    raise self._damaged(offset, f"entry {actual} is where {index} was expected")
+                if stored_index != index:
+                    raise self._damaged(
+                        offset, f"entry {stored_index} is where {index} was expected"
+                    )
                 if run and len(run) + end - start > bytes_max:
                     self._next = (index, segment, offset, self.log_index.truncations)
                     return index, True
                 run += body[start:end]
                 index += 1
             else:
-                offset = following
+                # Move on only if the record is used up. Otherwise the next read resumes within it.
+                offset = next_offset
         self._next = (index, segment, offset, self.log_index.truncations)
         return index, False
 
@@ -118,7 +121,8 @@ class Reader:
         return body, start + header.body_bytes
 
     def _view(self, segment: int, offset: int, size: int) -> memoryview:
-        """Return `size` bytes at `offset` of a segment."""
+        """Return `size` bytes at `offset` of a segment. They come from the window, which is read
+        anew if it does not hold them all."""
         if segment != self._segment:
             self._open(segment)
         at = offset - self._window_start
@@ -172,7 +176,7 @@ def _entries(body: memoryview) -> list[tuple[int, int, int]]:
     unpack, index_of = slots.HEADER.unpack_from, _INDEX.unpack_from
     while at < end:
         length, kind, _ = unpack(body, at)
-        following = at + ((length + 7) & ~7)
+        following = at + ((length + 7) & ~7)  # Slots are padded to a multiple of 8 bytes.
         if kind in (slots.ENTRY, slots.TRUNCATE):
             (index,) = index_of(body, at + slots.HEADER_BYTES)
             while entries and entries[-1][0] >= index:

@@ -100,46 +100,48 @@ def salvage(
     """Index the records before the damage, and read term, vote and last entry from the later
     ones."""
     result = Salvage(log_index)
-    rest: list[Record] = []
-    # Whether the damage has been reached. From there on, readable records are collected in `rest`.
-    gap = False
+    later_records: list[Record] = []
+    # The records before the damage are indexed. The readable ones after it go into `later_records`.
+    has_reached_damage = False
     for at, (path, header) in enumerate(segments):
         # The next segment's header records where this segment's records end. For the last segment
         # that is unknown, so it always counts as damaged after its last good record.
         sealed = segments[at + 1][1].sealed if at + 1 < len(segments) else None
         content, _ = read_segment(path, disk)
-        if not gap:
-            fits = (header.first, header.last_term) == (log_index.last + 1, log_index.last_term)
+        if not has_reached_damage:
+            continues_log = (
+                header.first == log_index.last + 1 and header.last_term == log_index.last_term
+            )
             result.at, result.end = at, BLOCK_BYTES
             scan = Scan(content, header.seed, sealed)
-            for record in scan if fits else ():
+            for record in scan if continues_log else ():
                 try:
                     log_index.fold(record.body, header.segment_id, record.offset)
                     log_index.check()
                 except Inconsistent:
                     break
                 result.end = record.end
-            gap = result.end != sealed
-        if gap:
+            has_reached_damage = result.end != sealed
+        if has_reached_damage:
             start = result.end if result.at == at else BLOCK_BYTES
             readable = list(records_after(content[:sealed], header.seed, start))
-            rest.extend(readable)
+            later_records.extend(readable)
             if sealed is None:
                 result.is_torn = not readable or not is_blank(content[readable[-1].end :])
-    result.note = _note(result, segments, rest)
-    result.configurations = _configurations(log_index, rest)
+    result.note = _note(result, segments, later_records)
+    result.configurations = _configurations(log_index, later_records)
     return result
 
 
-def _configurations(intact: LogIndex, rest: Sequence[Record]) -> list[tuple[int, bytes]]:
+def _configurations(intact: LogIndex, later_records: Sequence[Record]) -> list[tuple[int, bytes]]:
     """Return the changes of members that no later record has truncated or overwritten."""
-    found = list(intact.configurations)
+    changes = list(intact.configurations)
 
     def truncate(index: int) -> None:
-        while found and found[-1][0] >= index:
-            found.pop()
+        while changes and changes[-1][0] >= index:
+            changes.pop()
 
-    for record in rest:
+    for record in later_records:
         for kind, _, slot in slots.slots_of(record.body):
             if kind == slots.TRUNCATE:
                 _, _, _, index = slots.TRUNCATE_FIELDS.unpack_from(slot)
@@ -148,24 +150,27 @@ def _configurations(intact: LogIndex, rest: Sequence[Record]) -> list[tuple[int,
                 entry = slots.unpack_entry(slot)
                 truncate(entry.index)
                 if entry.kind == EntryKind.CONFIGURATION:
-                    found.append((entry.index, bytes(slot[slots.ENTRY_HEADER_BYTES :])))
-    return found
+                    changes.append((entry.index, bytes(slot[slots.ENTRY_HEADER_BYTES :])))
+    return changes
 
 
 def _note(
-    result: Salvage, segments: Sequence[tuple[Path, SegmentHeader]], rest: Sequence[Record]
+    result: Salvage, segments: Sequence[tuple[Path, SegmentHeader]], later_records: Sequence[Record]
 ) -> Note | None:
     """Make the note from the records after the last gap, which must include a HARD_STATE."""
-    state: Vote | None = None
-    end = -1
-    for record in rest:
-        # Unreadable bytes precede this record. They may have held a newer term or vote.
-        if record.offset not in (end, BLOCK_BYTES):
-            state = None
-        end = record.end
+    newest_vote: Vote | None = None
+    previous_end = -1
+    for record in later_records:
+        # A record should follow the previous one directly, or be the first of its segment. If not,
+        # unreadable bytes precede it, and they may have held a newer term or vote.
+        if record.offset not in (previous_end, BLOCK_BYTES):
+            newest_vote = None
+        previous_end = record.end
         for vote in votes_in(record.body):
-            state = vote
-    if state is None:
+            newest_vote = vote
+    if newest_vote is None:
         return None
-    path = segments[result.at][0]
-    return Note(str(path), result.end, rest[-1].last, rest[-1].last_term, *state)
+    path, _ = segments[result.at]
+    return Note(
+        str(path), result.end, later_records[-1].last, later_records[-1].last_term, *newest_vote
+    )

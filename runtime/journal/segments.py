@@ -18,6 +18,9 @@ The current segment is written with O_DIRECT where the file system allows it (di
 Every system call that changes the disk goes through `Disk`, which turns an error into
 `JournalFailed` with a message for the operator. A failed call is never retried, because nobody
 knows what the disk holds after it.
+
+The file has `Disk`, then `Segment` and `Spare`, and last the functions by which recovery lists and
+reads the files.
 """
 
 import errno
@@ -195,9 +198,12 @@ class Segment:
 
     def write_directly(self, buffer: BlockBuffer) -> None:
         """Write with O_DIRECT from now on, if that can be done. The file must be synced."""
-        if self.size % BLOCK_BYTES == 0 and _guard(
+        if self.size % BLOCK_BYTES:
+            return
+        is_direct = _guard(
             self.path, OTHER_FAILURE, "read", lambda: buffer.adopt(self.file, self.offset)
-        ):
+        )
+        if is_direct:
             self.buffer = buffer
 
     def write(self, parts: Sequence[Buffer], size: int) -> None:
@@ -208,7 +214,8 @@ class Segment:
         self.offset += size
 
     def write_mark(self, parts: Sequence[Buffer], size: int) -> None:
-        """Write a record that the next one overwrites."""
+        """Write a record without advancing `offset`, so that the next one overwrites it. That is
+        what a *mark* needs: the empty record which shows that the last batch was synced."""
         if self.buffer is None:
             self.disk.write_all(self.file, self.path, parts, self.offset)
         else:
@@ -402,13 +409,15 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
     """
     # Page faults on small pages would take as long as reading the disk.
     content = huge_pages(path.stat().st_size)
-    # The zeros after the records are read into this, so that `content` needs no pages for them.
-    scratch, after_zeros = memoryview(bytearray(READ_BYTES)), False
+    # Most of a new segment is zeros, and `content` takes no memory where it is never written. So
+    # after a piece of zeros, the next piece is read into `scratch`, and copied only if it has data.
+    scratch = memoryview(bytearray(READ_BYTES))
+    last_piece_is_blank = False
     errors: list[OSError] = []
     offset, step = 0, READ_BYTES
     with path.open("rb", buffering=0) as file:
         while target := content[offset : offset + step]:
-            piece = scratch[: len(target)] if after_zeros else target
+            piece = scratch[: len(target)] if last_piece_is_blank else target
             try:
                 size = disk.read(file.fileno(), [piece], offset)
             except OSError as error:
@@ -420,11 +429,11 @@ def read_segment(path: Path, disk: Disk) -> tuple[memoryview, OSError | None]:
                     continue
                 errors.append(error)
                 size = len(piece)
-                piece[:] = b"\xff" * size
+                piece[:] = b"\xff" * size  # Zeros would look like the clean end of the log.
             if not size:
                 break
-            after_zeros = is_blank(piece[:size])
-            if piece is not target and not after_zeros:
+            last_piece_is_blank = is_blank(piece[:size])
+            if piece is not target and not last_piece_is_blank:
                 target[:size] = piece[:size]
             offset += size
     return content[:offset], errors[0] if errors else None

@@ -104,7 +104,8 @@ class SnapshotStore:
         store = cls(directory, owner, disk or Disk())
         try:
             create_directory(directory, private=True)
-            store._find(store._tidy())
+            candidates = store._tidy()
+            store._find(candidates)
         except OSError as error:
             raise OperatorError(
                 f"Cannot use the snapshots in {directory}: {error.strerror} "
@@ -184,12 +185,10 @@ class SnapshotStore:
         It must be complete and synced under its temporary name. Raises SnapshotFailed if it is not
         added; then the caller calls `discard` to remove the temporary file.
         """
-        temporary, path = (
-            temporary or self.temporary_path(index),
-            self.directory / snapshot_name(index),
-        )
+        temporary = temporary or self.temporary_path(index)
+        path = self.directory / snapshot_name(index)
         try:
-            kept = self._examine(temporary, index, path, partial(check, pause=self.pause))
+            admitted = self._examine(temporary, index, path, partial(check, pause=self.pause))
         except CorruptSnapshot as damage:
             raise SnapshotFailed(
                 f"{damage.file} was read back and is damaged at offset {damage.offset}: "
@@ -202,11 +201,11 @@ class SnapshotStore:
             self._sync_directory()
         # A snapshot that replaces a regular one of the same index stays regular.
         if is_interim and all(snapshot.index != index for snapshot in self.regular):
-            kept = evolve(kept, is_interim=True)
+            admitted = evolve(admitted, is_interim=True)
         others = [snapshot for snapshot in self.kept if snapshot.index != index]
-        self.kept = tuple(sorted([*others, kept], key=lambda snapshot: snapshot.index))
+        self.kept = tuple(sorted([*others, admitted], key=lambda snapshot: snapshot.index))
         self._remove_old()
-        return kept
+        return admitted
 
     def promote_interim(self) -> None:
         """Count the interim snapshot as a regular one, so that only two remain."""
@@ -249,6 +248,7 @@ class SnapshotStore:
             f"the snapshot of entry {kept[-1].index}" if kept else "the log from its beginning"
         )
         for damage in damaged:
+            # The fallback matters only if the damaged snapshot was newer than all valid ones.
             instead = f"; {fallback} is used" if damage.file.name > self._newest_name() else ""
             self.warnings.append(
                 f"A snapshot is damaged: {damage.file} at offset {damage.offset}: {damage.why}. "
@@ -259,16 +259,20 @@ class SnapshotStore:
         return self.kept[-1].path.name if self.kept else ""
 
     def _examine(
-        self, path: Path, index: int, name: Path, verify: Callable[[Path], object]
+        self, path: Path, index: int, final_path: Path, verify: Callable[[Path], object]
     ) -> StoredSnapshot:
-        """Check the file at `path`, and return its description with the path `name`."""
+        """Check the file at `path`, and describe it as it will be under the path `final_path`.
+
+        `verify` checks the content, as thoroughly as the caller needs.
+        """
         header = read_header(path)
         header.refuse_foreign(path, self.owner)
         if header.index != index:
+            # 48 is the offset of the index in the header.
             raise CorruptSnapshot(path, 48, f"it is the snapshot of entry {header.index}")
         verify(path)
         trailer = read_trailer(path)
-        return StoredSnapshot(header, name, path.stat().st_size, trailer.content_bytes)
+        return StoredSnapshot(header, final_path, path.stat().st_size, trailer.content_bytes)
 
     def _remove_old(self) -> None:
         """Remove all snapshots but the two newest regular ones, and at most one interim one."""
@@ -276,21 +280,21 @@ class SnapshotStore:
         # An interim snapshot stays even if it is only the second newest, because consensus may turn
         # down a snapshot that was just received.
         interim = [snapshot for snapshot in self.kept[-SNAPSHOTS_KEPT:] if snapshot.is_interim][-1:]
-        old = [snapshot for snapshot in self.kept if snapshot not in regular + interim]
-        self.kept = tuple(snapshot for snapshot in self.kept if snapshot not in old)
-        if historic := [snapshot.path for snapshot in old if not snapshot.is_interim]:
+        dropped = [snapshot for snapshot in self.kept if snapshot not in regular + interim]
+        self.kept = tuple(snapshot for snapshot in self.kept if snapshot not in dropped)
+        if historic := [snapshot.path for snapshot in dropped if not snapshot.is_interim]:
             self.before_removal(historic)
-        obsolete = [snapshot.path for snapshot in old]
+        paths_to_delete = [snapshot.path for snapshot in dropped]
         # A damaged file is removed once it is older than all valid snapshots, of which two are
         # regular. The names sort as the indexes do.
         if len(regular) == SNAPSHOTS_KEPT:
             oldest = self.kept[0].path.name
-            obsolete += [
+            paths_to_delete += [
                 path
                 for path in self.directory.glob(f"*{_DAMAGED}")
                 if path.name.removesuffix(_DAMAGED) < oldest
             ]
-        for path in obsolete:
+        for path in paths_to_delete:
             with contextlib.suppress(OSError):
                 self.disk.unlink(path)
 

@@ -21,6 +21,10 @@ another:
                            next.
     run(chore)             Call this function, which works on the kept states (kept_states.py).
 
+Requests and packets travel separately, and all children share one socket. So the next packet may be
+a leftover from an earlier child, or from a child whose `begin` the thread has not seen yet. The
+thread peeks at each packet first (`_sent_by`), and leaves one of the latter kind in the socket.
+
 If a write fails, only the snapshot is lost: the thread removes the temporary file, and the log
 continues.
 
@@ -170,6 +174,7 @@ class _Run:
 
 
 _Request = _Begin | _Ended | _Adopt | _Remove | _Run | None
+"""A request to the thread. None tells it to stop."""
 
 
 @define(eq=False)
@@ -193,14 +198,14 @@ class SnapshotWriter:
     _failure: BaseException | None = field(default=None, init=False)
     _receiving: TemporaryFile | None = field(default=None, init=False)
     """The snapshot that is being received, from `begin` until its outcome is reported."""
-    _child: int = field(default=0, init=False)
-    """The index of the child that is running, or 0. Its packets are read even if the snapshot has
-    already failed."""
-    _ahead: bool = field(default=False, init=False)
+    _child_index: int = field(default=0, init=False)
+    """The index of the snapshot whose child is running, or 0. The child's packets are read even if
+    the snapshot has already failed."""
+    _awaits_begin: bool = field(default=False, init=False)
     """Whether the next packet is from a child for which there was no `begin` yet. It stays in the
     socket."""
     _packet: bytearray = field(init=False)
-    _silent: bool = field(default=False, init=False)
+    _is_socket_closed: bool = field(default=False, init=False)
     """Whether the other end of the socket is closed."""
     _paused_until_ns: int = field(default=0, init=False)
     """The thread pauses until then."""
@@ -248,7 +253,8 @@ class SnapshotWriter:
         size_bytes = max((snapshot.file_bytes for snapshot in kept), default=0)
         has_interim = any(snapshot.is_interim for snapshot in kept)
         # One more regular snapshot must fit, and the interim one unless it is already on disk.
-        needed_bytes = (1 if has_interim else 2) * size_bytes - self.written_bytes
+        missing_snapshots = 1 if has_interim else 2
+        needed_bytes = missing_snapshots * size_bytes - self.written_bytes
         has_room = not space.missing_bytes(max(0, needed_bytes), 0)
         if has_interim and not has_room:
             self.run(self.store.promote_interim)
@@ -294,7 +300,7 @@ class SnapshotWriter:
         timeout_ms = None
         pause_ns = self._paused_until_ns - self.clock.monotonic_ns()
         # Watch the socket only while a child's packets are expected, and not during a pause.
-        if self._child and not self._ahead and not self._silent:
+        if self._child_index and not self._awaits_begin and not self._is_socket_closed:
             if pause_ns <= 0:
                 poll.register(self.packets, select.POLLIN)
             else:
@@ -303,15 +309,16 @@ class SnapshotWriter:
         if self._wake in ready:
             os.eventfd_read(self._wake)
             self._take_requests()
-            self._ahead = False
-        elif not ready:
+            self._awaits_begin = False
+            return True
+        if not ready:
             return False
         # Without `_receiving`, this child's snapshot is already finished or dropped, so a new
         # header is taken to be the next child's.
-        elif self._sent_by(self._child, has_begun=self._receiving is None):
+        if self._sent_by(self._child_index, has_begun=self._receiving is None):
             self._take_packet()
         else:
-            self._ahead = True
+            self._awaits_begin = True
         return True
 
     def _take_requests(self) -> None:
@@ -323,7 +330,7 @@ class SnapshotWriter:
             match request:
                 case _Begin(index, is_interim):
                     self._drop("another snapshot was started")
-                    self._child = index
+                    self._child_index = index
                     self._receiving = TemporaryFile(
                         index, self.store.temporary_path(index), self.disk, is_interim=is_interim
                     )
@@ -345,11 +352,13 @@ class SnapshotWriter:
         They are all in the socket, and the next child's packets may follow them.
         """
         receiving = self._receiving
+        # The child's header has already arrived if the file is open, or the snapshot is over.
         while self._sent_by(index, has_begun=receiving is None or receiving.file >= 0):
             if not self._take_packet():
                 break
             receiving = self._receiving
-        self._child = 0
+        self._child_index = 0
+        # If the snapshot still has no outcome, its last packet never came.
         if receiving is not None and receiving.index == index:
             ending = (
                 "was killed by a signal"
@@ -372,8 +381,12 @@ class SnapshotWriter:
             return not isinstance(error, BlockingIOError)
         if not seen:
             return True
-        sender = int.from_bytes(seen[:8], "little")
-        return sender < index or (sender == index and not (has_begun and seen.endswith(MAGIC)))
+        # A packet begins with its snapshot's index. The file's header begins with MAGIC.
+        packet_index = int.from_bytes(seen[:8], "little")
+        if packet_index != index:
+            return packet_index < index
+        is_second_header = has_begun and seen.endswith(MAGIC)
+        return not is_second_header
 
     def _take_packet(self) -> bool:
         """Read and handle one packet. Return False if there is none."""
@@ -384,19 +397,19 @@ class SnapshotWriter:
         except OSError:  # The connection was reset.
             size = 0
         if not size:
-            self._silent = True
+            self._is_socket_closed = True
             return False
         receiving = self._receiving
         index, kind, _ = slots.PACKET.unpack_from(self._packet)
         if receiving is None or receiving.index != index:
-            return True
+            return True  # The packet's snapshot is over, so the packet is dropped.
         data = memoryview(self._packet)[slots.PACKET.size : size]
         try:
             if kind == slots.PACKET_DATA:
                 self._write(receiving, data)
             elif kind == slots.PACKET_FAILED:
                 self._drop(bytes(data).decode(errors="replace"))
-            elif receiving.file >= 0:
+            elif receiving.file >= 0:  # The only kind left is PACKET_END.
                 self._finish(receiving)
         except SnapshotFailed as failed:
             self._drop(str(failed))
@@ -435,6 +448,7 @@ class SnapshotWriter:
         self._outcomes.put(outcome)
 
     def _drop(self, reason: str) -> None:
+        """Give up the snapshot that is being received, if any, and report why."""
         receiving = self._receiving
         if receiving is not None:
             receiving.close()

@@ -1,6 +1,10 @@
 """Tells operators about work that waits: effects for a worker, held events for an exporter, and
 dead letters for the operators themselves.
 
+An *effect* is a call to the outside world, which a worker performs, and which is *given up* when
+its retries have failed. A *hold* retains events until an exporter has read them. A *dead letter* is
+an imported message that could not be applied.
+
 The report goes to `replica.json`, at most once a second and only if it has changed. It holds dates and
 not ages, so it stays true while the log is idle. Its cost depends on the number of effect classes,
 holds and sources, and not on how much waits. It holds none of the app's values.
@@ -50,7 +54,9 @@ class BacklogReports:
     _unannounced: Counter[int] = field(factory=Counter[int], init=False)
     """How many of the given-up effects no warning has mentioned yet, by message id."""
     _warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
+    """When the next warning about given-up effects may be sent, by message id."""
     _backlog_warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
+    """When the next warning about a long backlog of effects may be sent, by message id."""
 
     def ignore(self, machine: Machine) -> None:
         """Forget the effects that a replay has given up: they were reported when that happened."""
@@ -83,6 +89,8 @@ class BacklogReports:
                 if streams.tracking_of(name)
             },
         }
+        # If the cluster was restored from a backup, show whether an operator has yet said what it
+        # is for. That matters only for an app with effects, which a mere copy could repeat.
         if state.restore is not None and any(map(is_effect, machine.app.messages.values())):
             summary["awaits_purpose"] = state.restore.purpose is None
             summary["is_copy"] = bool(state.restore.copy_id)
@@ -146,8 +154,12 @@ def _lacks_method(machine: Machine, id: int) -> bool:
     return any(route.method.function is ignore_result for route in routes)
 
 
-def _given_up_text(count: EffectCount, new: int) -> str:
-    what = f"1 {count.name} effect was" if new == 1 else f"{new:,} {count.name} effects were"
+def _given_up_text(count: EffectCount, newly_given_up: int) -> str:
+    what = (
+        f"1 {count.name} effect was"
+        if newly_given_up == 1
+        else f"{newly_given_up:,} {count.name} effects were"
+    )
     if not count.given_up:
         return f"{what} given up. None is kept for a retry."
     return f"{what} given up. `leftfold effects --given-up` lists {count.given_up:,}."

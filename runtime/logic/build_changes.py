@@ -3,6 +3,9 @@
 A *build* is one version of the app's code, and its *record* is what the log holds of it. The
 *offered* build is the one that this replica was started with. The *machine* applies the entries to
 the actors, and decides whether an entry activates a build. This module only reports the outcome.
+
+A record has several `names`, since it identifies both code and data files, and later versions of
+leftfold may name a build differently. `name` is the one that operators see.
 """
 
 import gc
@@ -107,9 +110,11 @@ class BuildChanges:
         build = machine.build
         has_switched = machine.app is not former.app and not is_replayed
         warnings = self._warnings(former, machine) if has_switched else []
-        if build is not None and (machine.state.build != former.record or machine.refused_build):
+        has_new_record = machine.state.build != former.record
+        # `refused_build` is the reason for a refusal, or "".
+        if build is not None and (has_new_record or machine.refused_build):
             replaced = BuildRecord.read(former.record)
-            if machine.state.build != former.record:
+            if has_new_record:
                 self.build_check.build = Build.read(build.names)
                 self.on_build(machine)
             if replaced is not None and replaced.names != build.names:
@@ -140,8 +145,11 @@ class BuildChanges:
         self._has_replayed = True
         if self.preparer.objection(machine):
             announce(self._active_build(machine))
-        earlier = map(BuildRecord.read, (machine.state.previous_build, machine.state.previous_code))
-        for record in filter(None, earlier):
+        # Try each build that a rollback could return to.
+        for encoded in (machine.state.previous_build, machine.state.previous_code):
+            record = BuildRecord.read(encoded)
+            if not record:
+                continue
             obstacle, widenings = analyze_rollback(machine, record)
             self._widenings |= widenings
             if obstacle:
@@ -153,13 +161,16 @@ class BuildChanges:
             self.report({"notice": describe_withdrawn_build(machine)})
 
     def _warnings(self, former: FormerBuild, machine: Machine) -> list[str]:
+        """Return the warnings about the switch that has just happened. Those about wider access are
+        reused if `end_replay` has computed them for this pair of builds."""
         old, new = BuildRecord.read(former.record), machine.build
-        known = self._widenings.get((old.names, new.names)) if old and new else None
-        return upgrade_warnings(former.app, machine, known, self._called_messages())
+        known_widenings = self._widenings.get((old.names, new.names)) if old and new else None
+        return upgrade_warnings(former.app, machine, known_widenings, self._called_messages())
 
     def _called_messages(self) -> set[int]:
         """Return the ids of the messages that were called, from the metrics, which keep the rows of
         earlier builds."""
+        # This is a flat table, with a row of HANDLER_WORDS words for each handler.
         words = self.counters.words["times"]
         starts = range(0, len(words), HANDLER_WORDS)
         rows = (TimeRow(*words[at : at + HANDLER_WORDS]) for at in starts)

@@ -44,9 +44,11 @@ class LocalFiles:
         marker, active = self.directory / RESTORED_NAME, machine.build
         if not marker.exists():
             return False
+        # Without its sources in the log, the restored build could not run here.
         can_keep = active is not None and bool(active.sources)
-        decided = (machine.state.withdrawn_build, active.name_beside(offered) if active else "")
-        if can_keep and not any(map(offered.is_called, decided)):
+        active_name = active.name_beside(offered) if active else ""
+        decided_names = (machine.state.withdrawn_build, active_name)
+        if can_keep and not any(offered.is_called(name) for name in decided_names):
             return True
         marker.unlink()
         sync_directory(self.directory)

@@ -3,6 +3,9 @@
 Consensus knows the position at which the outputs or the states of two replicas differ
 (runtime/consensus/divergence/settlement.py). Logic knows which actor that is, and answers with the
 next entry of the log: a QUARANTINE that names the actor, or a CHECK of a smaller group of actors.
+
+A *position* is the index of an entry and an *ordinal*, which numbers the commands or timers within
+that entry. A *route* links a message class to the actor class and the method that handle it.
 """
 
 from ...actors.app import App
@@ -39,15 +42,19 @@ def entry_for(
         return _in_table(request, machine, checked)
     if request.difference == Difference.UNKNOWN:
         return NO_CULPRIT
+    # The outputs differ. A job's step, an effect's result or an imported command does not name its
+    # actor in the log, so the machine remembers those.
     if actor := machine.actor_behind(request.index, request.ordinal):
         return _quarantine(request, *actor)
     if request.command:
-        _, _, message, _, _, _, key_bytes, version = COMMAND.unpack_from(request.command)
+        _, _, message_id, _, _, _, key_bytes, version = COMMAND.unpack_from(request.command)
         body = request.command[COMMAND.size + key_bytes :]
-        if inner := inner_command(message, version, body, machine.state.ids):
+        # The app's command may be wrapped in a system request.
+        if inner := inner_command(message_id, version, body, machine.state.ids):
             return _quarantine(request, machine.app.commands.get(inner.message_id), inner.key)
         key = request.command[COMMAND.size : COMMAND.size + key_bytes]
-        return _quarantine(request, machine.app.commands.get(message), key)
+        return _quarantine(request, machine.app.commands.get(message_id), key)
+    # Without a command, the entry has fired timers.
     timers = recent.timers(request.index)
     if request.ordinal >= len(timers):
         return NO_CULPRIT
@@ -80,9 +87,10 @@ def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> En
     if table is None or group is None or checked.index != request.index:
         return NO_CULPRIT
     actors = [(id, key) for ordinal, id, key in table.actors if ordinal == request.ordinal]
-    part = group.part(request.ordinal)
-    if (len(actors) != 1 or not table.has_all) and part is not None:
-        return EntryKind.CHECK, part.encode()
+    subgroup = group.part(request.ordinal)
+    is_single_actor = len(actors) == 1 and table.has_all
+    if not is_single_actor and subgroup is not None:
+        return EntryKind.CHECK, subgroup.encode()
     if not actors:
         return NO_CULPRIT
     id, key = actors[0]

@@ -2,7 +2,10 @@
  * other rings. entry_io.h describes the fields, and which entries take this fast path.
  *
  * A *run* is several consecutive entries in the ring. The machine's loop calls `take_next` for each entry, applies it,
- * and calls `give` with its outputs. After a run's last entry, `end_run` releases the run and reports to consensus. */
+ * and calls `give` with its outputs. After a run's last entry, `end_run` releases the run and reports to consensus.
+ *
+ * The report has the last applied index and, if there are peers, the *digest* after each entry: a running checksum of
+ * the outputs, of 4 bytes, which the replicas compare. */
 #include "entry_io.h"
 
 #include "crc32.h"
@@ -22,10 +25,17 @@ static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, 
 /* Return whether all slots of a run are entries of commands, none of them replayed, and few enough for one report. */
 static int is_fast_path(const uint8_t *run, uint64_t bytes)
 {
-    for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
+    uint64_t count = 0;
+    for (uint64_t at = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
         const uint8_t *slot = run + at;
-        if (++count > ENTRY_IO_ENTRIES_MAX || wire_type(slot) != WIRE_ENTRY || wire_length(slot) < WIRE_ENTRY_BYTES ||
-            wire_u16(slot + WIRE_ENTRY_KIND_AT) != ENTRY_COMMANDS || (wire_u16(slot + WIRE_TAG_AT) & ~ENTRY_SILENT))
+        count++;
+        if (count > ENTRY_IO_ENTRIES_MAX)
+            return 0;
+        if (wire_type(slot) != WIRE_ENTRY || wire_length(slot) < WIRE_ENTRY_BYTES)
+            return 0;
+        if (wire_u16(slot + WIRE_ENTRY_KIND_AT) != ENTRY_COMMANDS)
+            return 0;
+        if (wire_u16(slot + WIRE_TAG_AT) & ~ENTRY_SILENT) /* any other flag marks an entry from before serving */
             return 0;
     }
     return 1;
@@ -77,7 +87,7 @@ static void make_report(struct entry_io *io)
         uint32_t length = WIRE_DIGESTS_BYTES + 4 * (uint32_t)io->done_count;
         wire_header(slot, length, WIRE_DIGESTS, 0);
         wire_put_u64(slot + WIRE_DIGESTS_FIRST_AT, io->source.index + 1 - io->done_count);
-        memset(slot + length, 0, 4);
+        memset(slot + length, 0, 4); /* the padding after an odd number of digests */
         slot += wire_padded(length);
     }
     wire_header(slot, WIRE_APPLIED_BYTES, WIRE_APPLIED, 0);
@@ -100,9 +110,12 @@ static int end_run(struct entry_io *io)
     }
     make_report(io);
     int written = io->calls->write(io->applied, io->report, io->report_bytes);
-    return written < 0 ? ENTRY_IO_BROKEN : written ? ENTRY_IO_DONE : ENTRY_IO_APPLIED;
+    if (written < 0)
+        return ENTRY_IO_BROKEN;
+    return written ? ENTRY_IO_DONE : ENTRY_IO_APPLIED; /* without room in the ring, Python writes the report */
 }
 
+/* Record how long the entry took, from which admission control learns what each method costs. */
 static void note_cost(struct entry_io *io)
 {
     int64_t now_ns = io->calls->monotonic_ns();
@@ -115,12 +128,15 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
     set(io->running, 0);
     if (io->costs)
         request_costs_set_outlook(io->costs, &io->source.timers);
+    /* Before the outputs leave, record that clients may have seen this entry (acknowledged.py). */
     if (io->acknowledged)
         set(io->acknowledged, io->source.index << 32 | io->source.digest);
     io->passed_bytes += bytes;
     /* Python writes outputs that are too long for one write, find no room, or need a failure's message added. */
     if (bytes && !io->silent_count) {
-        int written = bytes > io->egress_bytes_max || io->source.has_failures ? 0 : io->calls->write(io->egress, outputs, bytes);
+        if (bytes > io->egress_bytes_max || io->source.has_failures)
+            return ENTRY_IO_EGRESS;
+        int written = io->calls->write(io->egress, outputs, bytes);
         if (written != 1)
             return written < 0 ? ENTRY_IO_BROKEN : ENTRY_IO_EGRESS;
     }
@@ -129,7 +145,8 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
     uint64_t slot_bytes = WIRE_ENTRY_BYTES + wire_padded((uint32_t)io->source.body_bytes);
     io->passed_bytes += slot_bytes;
     io->done_bytes += slot_bytes;
-    memcpy(io->report + WIRE_DIGESTS_BYTES + 4 * io->done_count++, &io->source.digest, 4);
+    memcpy(io->report + WIRE_DIGESTS_BYTES + 4 * io->done_count, &io->source.digest, 4);
+    io->done_count++;
     return io->done_bytes < io->run_bytes ? ENTRY_IO_DONE : end_run(io);
 }
 
@@ -147,11 +164,16 @@ static int wait_for_run(struct entry_io *io)
     return io->calls->wait(io->bell, io->spin_ns, io->sleep_ns) == DOORBELL_READY;
 }
 
+/* Take the next entry for the machine's loop: from the current run, or else from a run for which it may wait. */
 static int take_next(struct entry_source *source)
 {
     struct entry_io *io = (struct entry_io *)source;
     int may_wait = io->bell && io->started_ns < io->waits_until_ns;
-    return (io->done_bytes < io->run_bytes || (may_wait && wait_for_run(io))) && entry_io_take(io);
+    if (io->done_bytes < io->run_bytes)
+        return entry_io_take(io);
+    if (!may_wait || !wait_for_run(io))
+        return 0;
+    return entry_io_take(io);
 }
 
 /* Pass on an entry's outputs for the machine's loop. Returns whether that loop may go on without Python. */

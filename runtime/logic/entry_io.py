@@ -82,10 +82,12 @@ class EntryIO:
         """After the machine's loop, write the outputs that did not fit. Returns the bytes
         processed."""
         io = self.io
-        rest, io.bell = io.rest, ffi.NULL
+        io.bell = ffi.NULL  # This ends `allow_waiting`.
+        # `rest` names the ring, if any, whose write C has left to Python.
+        rest = io.rest
         if rest == lib.ENTRY_IO_EGRESS:
             write(self.egress, machine.failures.explain(b"".join(machine.unfinished)))
-            rest = lib.entry_io_give(io, b"", 0)
+            rest = lib.entry_io_give(io, b"", 0)  # Let C finish the entry, now without outputs.
         if rest == lib.ENTRY_IO_APPLIED:
             write(self.applied, bytes(ffi.buffer(io.report, io.report_bytes)))
         assert rest != lib.ENTRY_IO_BROKEN, "a ring refused"

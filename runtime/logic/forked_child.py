@@ -119,7 +119,8 @@ class ForkedChild:
         """Kill the child if it hangs, and return what it did wrong, or "". Call this regularly."""
         if not self.pid or self.has_hung:
             return ""
-        spent_ns, factor = cpu_time_ns(self.pid), 1 << self._hangs
+        spent_ns = cpu_time_ns(self.pid)
+        factor = 1 << self._hangs  # Both limits double with each child that has hung.
         size_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
         if self._idleness.poll(now_ns, spent_ns) >= factor * self.patience_ns:
             fault = f"has made no progress for {factor * self.patience_ns / 1e9:g} s"
@@ -145,7 +146,8 @@ class ForkedChild:
         pid, status = os.waitpid(self.pid, os.WNOHANG)
         if not pid:
             return None
-        self.pid, self._hangs = 0, self._hangs + 1 if self.has_hung else 0
+        self.pid = 0
+        self._hangs = self._hangs + 1 if self.has_hung else 0
         return os.waitstatus_to_exitcode(status)
 
     def _run_child(self, work: Callable[[], int], kept: Collection[int], parent: int) -> NoReturn:
@@ -154,11 +156,11 @@ class ForkedChild:
             die_with_parent(parent)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             os.nice(NICENESS)
-            request_slice(0, 0)
+            request_slice(0, 0)  # Return to the scheduler's default time slice.
             Throttle(parent).begin()
             with contextlib.suppress(OSError):  # A container's cores may have changed since.
                 os.sched_setaffinity(0, self.cores)
-            make_expendable()
+            make_expendable()  # If memory runs out, the kernel kills this child first.
             setproctitle(self.title)
             _keep_only(kept)
             status = work()
@@ -206,9 +208,10 @@ class Throttle:
         """Return how long to pause for the work since the last pause, or 0 while logic is idle."""
         worked_ns = time.process_time_ns() - self._resumed_ns
         now_ns, logic_cpu_ns = time.monotonic_ns(), cpu_time_ns(self.logic)
-        busy = (logic_cpu_ns - self._logic_cpu_ns) * IDLE_SHARE > now_ns - self._checked_ns
+        logic_worked_ns = logic_cpu_ns - self._logic_cpu_ns
+        is_logic_busy = logic_worked_ns * IDLE_SHARE > now_ns - self._checked_ns
         self._checked_ns, self._logic_cpu_ns = now_ns, logic_cpu_ns
-        return min(PAUSE_SHARE * worked_ns, PAUSE_NS_MAX) if busy else 0
+        return min(PAUSE_SHARE * worked_ns, PAUSE_NS_MAX) if is_logic_busy else 0
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
         is_blocked = time.process_time_ns() - self._resumed_ns < BLOCKED_NS

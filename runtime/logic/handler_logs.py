@@ -4,6 +4,11 @@ Each record gets the attributes `leftfold_position`, `leftfold_actor`, `leftfold
 and `leftfold_caller`, for any formatter. They have a prefix because `logging` raises if `extra` repeats
 an attribute. A record that would be printed goes to the supervisor with its level and fields
 (protocol/log_line.py). Nothing is computed until a record is made.
+
+There are two hooks. A record factory adds the attributes (`HandlerLogs._make`). It also *diverts*
+each `logging.Handler` that would print the record: it gives it a filter (`_send`), which prints the
+record in the supervisor's form instead. Unless it says *logging handler*, this file means by
+*handler* a method of the app's actors.
 """
 
 import logging
@@ -52,8 +57,10 @@ class HandlerLogs:
         """Return whether the running handler or upcaster only repeats what another process has
         run."""
         is_main = threading.current_thread() is threading.main_thread()
-        is_repeated = is_main and self.words[RUNNING] != QUERYING
-        return is_repeated and (self.replay.is_replaying or not self.speaks())
+        # No other process runs this replica's queries, or a library's own threads.
+        if not is_main or self.words[RUNNING] == QUERYING:
+            return False
+        return self.replay.is_replaying or not self.speaks()
 
     def _is_in_logic(self) -> bool:
         """Return whether the caller runs within an entry or a query. The thread is checked because
@@ -64,7 +71,8 @@ class HandlerLogs:
     def _make(
         self, make: Callable[..., logging.LogRecord], *arguments: Any, **keywords: Any
     ) -> logging.LogRecord:
-        record, origin = make(*arguments, **keywords), dict[str, object]()
+        record = make(*arguments, **keywords)
+        origin: dict[str, object] = {}
         if self._is_in_logic() and not self.is_muted():
             with suppress(Exception):  # A log line must not change what its handler does.
                 origin = self._origin()
@@ -95,7 +103,8 @@ class HandlerLogs:
     def _divert_printing(self, name: str) -> None:
         """Divert the logging handlers that print this logger's records. Handlers may be added at
         any time: the first `logging.warning` adds one itself."""
-        logger, handlers = logging.getLogger(name), list[Any]([logging.lastResort])
+        logger = logging.getLogger(name)
+        handlers: list[Any] = [logging.lastResort]
         while logger is not None:
             handlers += logger.handlers
             logger = logger.parent
@@ -119,15 +128,15 @@ def show_all_levels() -> None:
     def log(logger: logging.Logger, level: int, *arguments: Any, **keywords: Any) -> None:
         keywords["stacklevel"] = keywords.get("stacklevel", 1) + 1
         if level >= logging.WARNING or logger.getEffectiveLevel() != ALL_LEVELS:
-            return usual(logger, level, *arguments, **keywords)
+            return original_log(logger, level, *arguments, **keywords)
         try:
-            return usual(logger, level, *arguments, **keywords)
+            return original_log(logger, level, *arguments, **keywords)
         except Exception as error:  # noqa: BLE001 (the application's arguments)
             print(
                 f"This call of `logging` fails wherever its level is on: {error}", file=sys.stderr
             )
 
-    usual: Callable[..., None] = vars(logging.Logger)["_log"]
+    original_log: Callable[..., None] = vars(logging.Logger)["_log"]
     setattr(logging.Logger, "_log", log)  # noqa: B010 (a type checker refuses the assignment)
     logging.root.setLevel(ALL_LEVELS)
     if logging.lastResort is not None:

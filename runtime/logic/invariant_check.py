@@ -65,6 +65,7 @@ class InvariantCheck:
             progress.unchecked = [check.name for check in invariants.checks()]
             self._save(progress)
             signal.setitimer(signal.ITIMER_VIRTUAL, BUDGET_S)
+            # The verdicts come in the order of the checks, so each is for the first unchecked name.
             for violation in invariants.verdicts(machine.state, machine.read):
                 if violation is not None:
                     progress.broken.append((progress.unchecked[0], _short(violation)))
@@ -87,21 +88,25 @@ class InvariantCheck:
         if not length:  # The child did not get as far as the check.
             return
         self._result[:8] = bytes(8)
-        last, now = self._last, msgspec.msgpack.decode(self._result[8 : 8 + length], type=Progress)
-        undecided = set(now.unchecked) - {name for name, _ in now.broken}
-        now.broken += [(name, text) for name, text in last.broken if name in undecided]
-        self._last = now
-        counters["broken_invariants"].set(len(now.broken))
-        counters["unchecked_invariants"].set(len(now.unchecked))
+        previous = self._last
+        current = msgspec.msgpack.decode(self._result[8 : 8 + length], type=Progress)
+        # An invariant that was broken last time, and was not checked this time, stays broken.
+        undecided = set(current.unchecked) - {name for name, _ in current.broken}
+        current.broken += [(name, text) for name, text in previous.broken if name in undecided]
+        self._last = current
+        counters["broken_invariants"].set(len(current.broken))
+        counters["unchecked_invariants"].set(len(current.unchecked))
         where = f"In the snapshot of entry {index}"
-        for name, text in now.broken[:NAMED_MAX]:
-            if (name, text) not in last.broken:
+        for name, text in current.broken[:NAMED_MAX]:
+            if (name, text) not in previous.broken:
                 remedy = "`leftfold replay DIR --invariants` finds the command that caused it."
                 report({"warning": f"{where}, {text}. {remedy}"})
-        if now.unchecked and now.unchecked != last.unchecked:
-            names = ", ".join(now.unchecked[:NAMED_MAX]) + ", …" * (len(now.unchecked) > NAMED_MAX)
+        if current.unchecked and current.unchecked != previous.unchecked:
+            names = ", ".join(current.unchecked[:NAMED_MAX])
+            if len(current.unchecked) > NAMED_MAX:
+                names += ", …"
             remedy = "`leftfold replay DIR --invariants` checks them without a time limit."
-            report({"warning": f"{where}, {names} went unchecked: {now.obstacle}. {remedy}"})
+            report({"warning": f"{where}, {names} went unchecked: {current.obstacle}. {remedy}"})
 
     def _save(self, progress: Progress) -> None:
         """Write the progress to shared memory. The length is written last, so that a kill leaves no

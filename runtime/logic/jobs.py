@@ -1,5 +1,9 @@
 """Offers consensus the next batch of the running jobs, and tells operators how far they are.
 
+A *job* runs a command on many actors, a *batch* of them in each entry of the log. It waits while an
+exporter's *hold* of unread events is too large, or while there are too many timers. A *debt* is a
+job that has left work undone, which an operator must complete or discard.
+
 An *offer* is the batch that the consensus process should put into the log next. The leader's logic
 process sends a new offer after each batch. Every replica's logic process also sends one when a job
 starts, ends, or begins or ceases to wait. The report goes to `replica.json` and to the metrics, at
@@ -72,9 +76,9 @@ class JobDriver:
         if not is_active:
             return b""
         waits = Waits(state, machine.active_limits.timers_max)
-        percent = self.memory_percent()
+        memory_percent = self.memory_percent()
         situation = (
-            awaited_hold(state, percent),
+            awaited_hold(state, memory_percent),
             waits.has_timer_room,
             len(jobs.running),
             len(jobs.ended),
@@ -87,10 +91,10 @@ class JobDriver:
         freeing_batch = self._offer.freeing_batch
         # If there was no batch that frees memory, and nothing has changed, there is still none.
         if freeing_batch or situation != self._situation:
-            freeing = self._pacer.plan(machine.app, waits, percent, must_free=True)
+            freeing = self._pacer.plan(machine.app, waits, memory_percent, must_free=True)
             freeing_batch = encode_batch(freeing.batch)
         self._situation = situation
-        plan = self._pacer.plan(machine.app, waits, percent)
+        plan = self._pacer.plan(machine.app, waits, memory_percent)
         offer = Offer(
             batch=encode_batch(plan.batch),
             freeing_batch=freeing_batch,
@@ -105,7 +109,8 @@ class JobDriver:
 
     def _report(self, machine: Machine) -> None:
         # If it is too early for a report, it stays owed.
-        self._owes_report = (now_ns := self.clock_ns()) < self._report_due_ns
+        now_ns = self.clock_ns()
+        self._owes_report = now_ns < self._report_due_ns
         if self._owes_report:
             return
         self._report_due_ns = now_ns + REPORT_NS

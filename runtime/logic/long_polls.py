@@ -8,6 +8,9 @@ client just asks again.
 Workers that wait for the same effects are woken one at a time, so that they do not race for the
 leases. The logic process cannot tell whether a woken worker has died, so the others wait only for
 TURN_NS.
+
+A held query is called a *poll*. Polls that wait for the same thing share a queue, whose key
+(`_Effects` or `_Events`) describes that thing, and can `find` it in the state.
 """
 
 from collections.abc import Callable, Iterator
@@ -62,7 +65,9 @@ class _Events(NamedTuple):
     read. Any new event changes one of these fields."""
 
     kept: int
+    """How many events are retained."""
     floor: Position
+    """The position up to which events are gone."""
 
     def find(self, state: State) -> str | None:
         """Return "" if the retained events have changed, or else None. Exporters need not take
@@ -72,6 +77,8 @@ class _Events(NamedTuple):
 
 
 class _Poll(NamedTuple):
+    """A held query: its bytes, its client's session, and when it times out."""
+
     slot: bytes
     session: bytes
     due_ns: int
@@ -144,6 +151,7 @@ class LongPolls:
         now_ns, slots = self.clock_ns(), list[bytes]()
         for wanted, queue in [*self._queues.items()]:
             if now_ns >= self.due_ns:
+                # Take the polls that have timed out.
                 slots += (poll.slot for poll in queue.polls if poll.due_ns <= now_ns)
                 queue.polls = [poll for poll in queue.polls if poll.due_ns > now_ns]
             slots += (poll.slot for poll in _woken(queue, wanted.find(state), now_ns))
@@ -163,9 +171,12 @@ class LongPolls:
         """Make a worker's earlier query due at once. A worker that asks again has withdrawn that
         query, which must not use up a turn."""
         for wanted, queue in self._queues.items():
-            for at, poll in enumerate(queue.polls if isinstance(wanted, _Effects) else ()):
+            if not isinstance(wanted, _Effects):
+                continue
+            for at, poll in enumerate(queue.polls):
                 if poll.session == session:
-                    queue.polls[at], self.due_ns = poll._replace(due_ns=0), 0
+                    queue.polls[at] = poll._replace(due_ns=0)
+                    self.due_ns = 0
 
     def _times_ns(self) -> Iterator[int]:
         for queue in self._queues.values():
@@ -181,12 +192,13 @@ def _woken(queue: _Queue, found: str | None, now_ns: int) -> list[_Poll]:
       turn, it wakes all.
     - "" means new events, which wake all exporters.
     """
-    count = 0
+    woken_count = 0
     if found is None:
         queue.offered, queue.turn_ends_ns = "", NEVER_NS
     elif found and found != queue.offered:
-        queue.offered, queue.turn_ends_ns, count = found, now_ns + TURN_NS, 1
+        queue.offered, queue.turn_ends_ns = found, now_ns + TURN_NS
+        woken_count = 1
     elif not found or now_ns >= queue.turn_ends_ns:
-        count = len(queue.polls)
-    woken, queue.polls = queue.polls[:count], queue.polls[count:]
+        woken_count = len(queue.polls)
+    woken, queue.polls = queue.polls[:woken_count], queue.polls[woken_count:]
     return woken

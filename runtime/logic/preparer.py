@@ -17,7 +17,10 @@ The logic process calls a `Preparer` for four things:
     work        run one slice: free old actors if there are any, or else convert actors
     retire      hand over the old state after a switch, to be freed in slices
 
-The *offered* build is the version of the app that this replica was started with.
+The *offered* build is the version of the app that this replica was started with. A request's *goal*
+says who wants the switch: ROLLOUT is the leader's own move to the offered build, BACK is an
+operator's return to the previous build, and any other goal is an operator's request for the offered
+build.
 """
 
 from collections.abc import Callable, Generator
@@ -106,7 +109,7 @@ class Preparer:
     """Numbers the slices, so that the supervisor can tell a stuck one from a series of them."""
     _leftovers: Leftovers = field(factory=Leftovers, init=False)
     """The actors of former states and abandoned copies, which have yet to be freed."""
-    _screened_after: bytes = field(default=b"", init=False)
+    _screened_against: bytes = field(default=b"", init=False)
     """The active build for which `_objection` was computed. To *screen* a build is to look for
     mistakes in its upcasters and migrations."""
     _objection: str = field(default="", init=False)
@@ -116,10 +119,10 @@ class Preparer:
         if self.files and self.files.keeps_restored_build(machine, self.offered):
             return RESTORED
         is_other_code = machine.build is not None and not self.offered.is_called(machine.build.name)
-        if not (is_other_code and Build.read(self.offered.names).needs_screening):
+        if not is_other_code or not Build.read(self.offered.names).needs_screening:
             return ""
-        if self._screened_after != machine.state.build:
-            self._screened_after = machine.state.build
+        if self._screened_against != machine.state.build:
+            self._screened_against = machine.state.build
             # This objection stands unless the screening below runs to its end.
             self._objection = "one of its upcasters hangs or crashes"
             if self.phase is not Phase.STOPPED:
@@ -129,10 +132,10 @@ class Preparer:
                     # This objection stands if the rest of the check is interrupted.
                     self._objection = "; ".join(mistakes)
                     if mistakes:
-                        self._objection = self._completed(machine, mistakes)
+                        self._objection = self._with_all_reasons(machine, mistakes)
         return self._objection
 
-    def _completed(self, machine: Machine, mistakes: list[str]) -> str:
+    def _with_all_reasons(self, machine: Machine, mistakes: list[str]) -> str:
         """Return the objection for these mistakes, along with any other reasons to refuse the
         build.
 
@@ -150,6 +153,7 @@ class Preparer:
         else:
             build = evolve(self.offered, rules=rules).encode()
         attempt = self._attempt
+        # End a preparation that was begun for a different request.
         if attempt and (attempt.preparation.build != build or attempt.goal is not goal):
             machine.stop_preparing()
         self._drop_if_ended(machine)
@@ -225,10 +229,11 @@ class Preparer:
         return self.phase is Phase.CONVERTING or attempt.preparation.backlog >= attempt.slice_actors
 
     def work(self, machine: Machine) -> bool:
-        """Do one slice, if one is due."""
+        """Do one slice, if one is due, and return whether it was."""
         self._drop_if_ended(machine)
         if self._leftovers:
-            if self._leftovers.free(SLICE_ACTORS):
+            has_dropped_cycles = self._leftovers.free(SLICE_ACTORS)
+            if has_dropped_cycles:
                 self.on_dropped_cycles()
             machine.collect_garbage(0)
             return True
@@ -249,6 +254,7 @@ class Preparer:
         with self._supervised(machine):
             machine.prepare_slice(budget, lambda: self.clock_ns() >= deadline_ns)
         if self.clock_ns() >= deadline_ns:
+            # The time ran out, so fewer of these actors are enough to fill a slice.
             converted = backlog_before - preparation.backlog
             attempt.slice_actors = max(1, min(converted, SLICE_ACTORS))
         machine.collect_garbage(1)  # Otherwise one collection would meet all the new objects.
@@ -284,6 +290,8 @@ class Preparer:
             return
         self._attempt = None
         self.phase = Phase.IDLE
+        # Hand what the preparation has built to `_leftovers`, which frees it in slices. If a switch
+        # has made a copy part of the state, that copy stays.
         for id, copy in attempt.preparation.copies.items():
             copy.early_copies.clear()
             if copy.instances is not machine.state.actors.get(id):

@@ -35,6 +35,9 @@ The main loop (runtime/replica/duty_cycle.py) calls `work`, which does these thi
    cycles, preparing an upgrade, and regrouping effects. Effects are stored as timers, and wait in
    groups. They are *regrouped* when a build changes the field that groups them (effect_index.py).
 
+`Logic` has its methods in this order: the main loop, the fast path, an entry in Python, the
+comparison of replicas, reads, snapshots, and garbage collection.
+
 `capacity // 8`, wherever it occurs, is the most bytes for a slot that is packed for that ring. So
 every slot fits into one of the pieces in which `_write` writes.
 """
@@ -251,6 +254,7 @@ class Logic:
         self.machine.stopwatch.enter(Activity.OVERHEAD)
         done = self._apply_run()
         self._answer_due_polls()
+        # The verdict `is_wrong` while the replayed outputs differ from the digests in the log.
         if self.reads.are_waiting and not self.replay.verdict.is_wrong:
             done += self._continue_reads()
         if not self.replaying and not self.replay.verdict.is_wrong:
@@ -273,7 +277,7 @@ class Logic:
             self.cycle_pacer.search_if_nearly_full(self.machine.state.index)
         done += self.builds.preparer.work(self.machine)
         if self.machine.state.timers.regroup_effects():
-            self._collect(REGROUPING_BYTES)
+            self._collect_garbage_if_due(REGROUPING_BYTES)
             done += 1
         self.machine.stopwatch.enter(Activity.IDLE)
         return done
@@ -288,7 +292,7 @@ class Logic:
         """Handle the next slots of the `apply` ring. Returns 1 if there were any, and otherwise
         0."""
         if self.snapshots.has_children or self.digest_child.pid:
-            self._collect_children()
+            self._reap_children()
         if not self.replaying and not self.replay.verdict.is_wrong:
             self.reports.poll(self.machine)
             # C takes the next entry only if the fast path can apply it.
@@ -304,7 +308,7 @@ class Logic:
             if kind == slots.ENTRY:
                 if self.replay.verdict.finding is not Finding.HALTED:
                     last_index = self._apply_entry(slot, tag)
-            elif kind == slots.READ_TIME:
+            elif kind == slots.READ_TIME:  # The log time that the following queries need.
                 self.reads.needed = NeededTime.unpack(slot)
             elif kind == slots.SKIP:
                 self.replay.skip(self.machine, *slots.unpack_skip(slot))
@@ -313,22 +317,22 @@ class Logic:
             elif kind == slots.RESTORE:
                 self._restore(*slots.unpack_restore(slot))
                 last_index = self.machine.state.index
-            elif kind == slots.DRAIN:
+            elif kind == slots.DRAIN:  # The replica is stopping, so answer all that waits.
                 self._answer_held(self.long_polls.take_all())
                 self._drain_reads()
                 self._write(self.egress, slots.pack_drain())
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
-            elif kind == slots.MEMORY:
+            elif kind == slots.MEMORY:  # Consensus asks how much memory is free for reuse.
                 self.cycle_pacer.answer(after_search=tag == AFTER_SEARCH)
-            elif kind == slots.BUILD:
+            elif kind == slots.BUILD:  # Consensus asks logic to prepare for another build.
                 self._report_preparation(slot)
             elif kind == slots.ASK_CULPRIT:
                 self._identify_culprit(unpack_ask_culprit(slot))
             else:
                 raise AssertionError(f"apply carried a slot of type {kind}")
-        done = len(run)
-        self.apply.release(done)
+        run_bytes = len(run)
+        self.apply.release(run_bytes)
         if self.digests:
             self._progress += self._take_digests()
         if last_index:
@@ -343,6 +347,7 @@ class Logic:
         machine = self.machine
         self.running_command.words[EVENT_BYTES] = machine.state.events.kept.size_bytes
         if (forgetting := machine.state.forgetting).swept.index != self.swept:
+            # After a new sweep, the old data must go from the reports and from the disk too.
             self.swept = forgetting.swept.index
             self.reports.failures.expire(forgetting.expired.index)
             self._progress += pack_forgetting(forgetting, self.applied.capacity // 8)
@@ -363,17 +368,21 @@ class Logic:
         if self.spin_ns is not None and not self.more and not self.reads.are_waiting:
             self._entry_io.allow_waiting(self.doorbell, self.spin_ns, self.sleep_ns())
             self.doorbell.watch(self.watched)
+        # With peers, C adds each entry's index and outputs here, for tracing a later difference.
         kept: list[tuple[int, bytes]] = []
-        is_done = self.long_polls.has_due if self.long_polls.count else None
+        # C calls this after each entry, and returns as soon as a long poll must be answered.
+        must_stop = self.long_polls.has_due if self.long_polls.count else None
         began_ns = self._fast_path_clock_ns()
-        self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None, is_done)
+        self.machine.apply_entries(
+            self._entry_io.source, kept if self.has_peers else None, must_stop
+        )
         passed_bytes = self._entry_io.finish(self.machine, self._write)
         self.snapshots.applied(self._fast_path_clock_ns() - began_ns)
         self.running_command.words[EVENT_BYTES] = self.machine.state.events.kept.size_bytes
-        for index, run in kept:
-            self.recent.keep(index, run)
+        for index, outputs in kept:
+            self.recent.keep(index, outputs)
         self._answer_due_polls()  # First, so that no effect waits for the garbage collector.
-        self._collect(passed_bytes)
+        self._collect_garbage_if_due(passed_bytes)
 
     def _fast_path_clock_ns(self) -> int:
         """Return the time by a clock that stands still while the fast path waits for entries.
@@ -411,11 +420,11 @@ class Logic:
 
     # `machine.apply_entry` does the work. Four kinds of entry need a step before it and after it:
     #
-    #   which entries        before                        after
-    #   `is_checked`         check the digest it records   remember the new digest
-    #   `former` is set      remember the active build     announce a change of build
-    #   TIME                 read the `batch` of jobs      size the next batch of jobs or timers
-    #   `is_priced`          start timing the commands     record what each method costs
+    #   which entries               before                        after
+    #   before the replica serves   check the digest it records   remember the new digest
+    #   may activate a build        remember the active build     announce a change of build
+    #   TIME                        read the batch of jobs        size the next batch
+    #   commands, unless replayed   start timing the commands     record what each method costs
     #
     # A TIME entry runs a batch of jobs' steps, or else fires timers. `words[RUNNING]` shows other
     # processes that an entry is being applied. Finally `_pass_on` sends the outputs.
@@ -426,26 +435,26 @@ class Logic:
         body = slot[slots.ENTRY_HEADER_BYTES :]
         is_replayed = bool(tag & slots.REPLAY)
         self.on_replay(is_replayed)
-        is_checked = self.replay.before(machine, entry, body, tag)
+        is_digest_checked = self.replay.before(machine, entry, body, tag)
         former = FormerBuild.of(machine) if entry.kind in BUILD_ENTRIES else None
 
         words[RUNNING] = APPLYING
-        batch = machine.batch_in(body) if entry.kind == EntryKind.TIME else []
-        if entry.kind == EntryKind.TIME and not batch:
+        job_batch = machine.batch_in(body) if entry.kind == EntryKind.TIME else []
+        if entry.kind == EntryKind.TIME and not job_batch:
             self.timer_pacer.begin()
         began_ns = self.clock_ns()
         # Admission control learns what each method costs from the time of these entries.
-        is_priced = entry.kind == EntryKind.COMMANDS and not is_replayed
-        if is_priced:
+        is_cost_measured = entry.kind == EntryKind.COMMANDS and not is_replayed
+        if is_cost_measured:
             self._request_costs.begin(began_ns)
         if former is not None:
             # leftfold's first release logged only a build's name, which a record may replace.
             body = self.builds.before(machine, entry, body)
         machine.stopwatch.enter(ENTRY_ACTIVITIES.get(entry.kind, Activity.OVERHEAD))
         try:
-            egress = machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+            outputs = machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         except BuildUnavailable as error:
-            if not is_checked or not self.has_peers:
+            if not is_digest_checked or not self.has_peers:
                 raise
             words[RUNNING] = IDLE
             # Halt instead of failing: after a repair from a peer's snapshot, this build may not be
@@ -458,18 +467,18 @@ class Logic:
 
         self.snapshots.applied(self.clock_ns() - began_ns)
         if entry.kind == EntryKind.TIME:
-            self._pace(tag, began_ns, len(egress), has_jobs=bool(batch))
-        elif is_priced:
+            self._size_batch(tag, began_ns, len(outputs), has_jobs=bool(job_batch))
+        elif is_cost_measured:
             self._request_costs.applied(entry.index, body, began_ns, self.clock_ns())
-        # Publish the timers before the replies leave, since a client may react to a reply at once.
+        # Publish the timers' deadlines before the replies leave: a client may react at once.
         if not is_replayed:
             self.timer_pacer.publish_outlook(machine)
 
-        if is_checked:
+        if is_digest_checked:
             self.replay.after(machine, entry, body)
             self._report_verdict()
-        # Hide wrong outputs. Otherwise record the entry, if clients may see its outputs. Without
-        # REPLAY, a tag has only two flags left, so the comparison tests that not both are set.
+        # Hide wrong outputs. Otherwise record the entry, if clients may see its outputs. Besides
+        # REPLAY, the only flags are CATCH_UP and SILENT, so `!=` tests that not both are set.
         if self.replay.verdict.is_wrong:
             tag |= slots.SILENT
         elif not is_replayed and tag != CATCHING_UP_AS_FOLLOWER:
@@ -477,14 +486,16 @@ class Logic:
         if former is not None:
             self._keep_former_state(former.state)
             self.builds.after(machine, former, entry, body, self._announce, is_replayed=is_replayed)
+            # If one build has replaced another, tell the web servers before its first event.
             if former.record and machine.state.build != former.record and not is_replayed:
                 self._write(self.egress, Activation(entry.index).pack())
-        self._pass_on(entry, body, tag, egress)
-        self._collect(len(slot) + JOB_STEP_BYTES * sum(steps for _, steps in batch))
+        self._pass_on(entry, body, tag, outputs)
+        job_steps = sum(steps for _, steps in job_batch)
+        self._collect_garbage_if_due(len(slot) + JOB_STEP_BYTES * job_steps)
         self.counters.counters["entries"].add()
         return entry.index
 
-    def _pace(self, tag: int, began_ns: int, egress_bytes: int, *, has_jobs: bool) -> None:
+    def _size_batch(self, tag: int, began_ns: int, egress_bytes: int, *, has_jobs: bool) -> None:
         """Size the next batch of jobs or timers by how long this TIME entry took."""
         if has_jobs:
             may_lead = not tag & slots.SILENT
@@ -498,18 +509,20 @@ class Logic:
         """Send an entry's outputs to clients, and keep what the replicas compare."""
         machine = self.machine
         if self.has_peers:
-            self._settle(entry, body, tag)
+            self._settle_difference(entry, body, tag)
             if not self.digests:
                 self.digests_first = entry.index
             self.digests.append(machine.digest)
         if tag & slots.REPLAY:
             self.reports.failures.ignore(machine)
         else:
+            # The first entry that is not replayed ends the replay.
             if self.replaying:
                 self._end_replay()
             if entry.kind == EntryKind.CHECK:
                 self._digest_state(Group.read(bytes(body)))
         if egress and not tag & (slots.REPLAY | slots.SILENT):
+            # The reply to a failed command gets the failure's message only here, on its way out.
             explained = machine.failures.explain(egress) if machine.has_failed_reply else egress
             self._write(self.egress, explained)
         if egress and self.has_peers:
@@ -573,19 +586,22 @@ class Logic:
         for part in pack_culprit(kind, body, self.applied.capacity // 8):
             self._write(self.applied, part)
 
-    def _settle(self, entry: slots.EntryHeader, body: memoryview, tag: int) -> None:
+    def _settle_difference(self, entry: slots.EntryHeader, body: memoryview, tag: int) -> None:
         """Do logic's part in settling a difference between replicas.
 
         A QUARANTINE entry takes an actor out of service, and makes the digests of all replicas
         equal again. The leader then puts its copy of the actor's state into the log.
         """
         if entry.kind == EntryKind.TIME:
+            # The entry does not name its timers, so remember them in case one causes a difference.
             fired = ((entry.index, timer) for timer in self.machine.fired)
             self.recent.fired.extend(fired)
         elif entry.kind == EntryKind.QUARANTINE and QuarantineRecord.read(bytes(body)).is_first:
+            # Send the digests from before this entry first, since the comparison restarts here.
             self._write(self.applied, self._take_digests() + pack_settled(entry.index))
         if tag & (slots.REPLAY | slots.SILENT):
             return
+        # Propose the copies that the log still lacks. A new leader takes over that duty.
         if entry.kind in (EntryKind.QUARANTINE, EntryKind.TERM_START):
             for record in self.machine.unsettled:
                 self._propose(EntryKind.QUARANTINE, record.encode())
@@ -595,29 +611,30 @@ class Logic:
         for its other slots."""
         while run:
             kind, tag, slot = next(slots.slots_of(run))
-            done = slots.padded(len(slot))
+            taken_bytes = slots.padded(len(slot))
             if kind not in READS:
                 yield kind, tag, slot
             elif self.replay.verdict.is_wrong:
                 pass  # Drop the read. The client sends it again after this replica has restarted.
             elif kind == slots.SUBSCRIBE:
-                refusals, done = self.reads.receive(run)
-                self._send(refusals)
+                refusals, taken_bytes = self.reads.receive(run)
+                self._send_answer(refusals)
             else:
                 began_ns = self.clock_ns()
                 self._request_costs.begin(began_ns)
-                answers, done = self.reads.answer(self.machine, run)
+                answers, taken_bytes = self.reads.answer(self.machine, run)
                 if answers:
                     self._write(self.egress, answers)
-                self._request_costs.answered(run[:done], began_ns, self.clock_ns())
-                self._collect(done)
-            run = run[done:]
+                self._request_costs.answered(run[:taken_bytes], began_ns, self.clock_ns())
+                self._collect_garbage_if_due(taken_bytes)
+            run = run[taken_bytes:]
 
     def _answer_due_polls(self) -> None:
         if self.long_polls.count and self.long_polls.has_due(self.machine.state):
             self._answer_held(self.long_polls.take_due(self.machine.state))
 
     def _answer_held(self, queries: list[bytes]) -> None:
+        """Answer these long polls, or drop them if the state cannot be trusted."""
         for query in () if self.replay.verdict.is_wrong else queries:
             self._write(self.egress, self.query_guard.answer_one(self.machine, memoryview(query)))
 
@@ -626,16 +643,17 @@ class Logic:
         subscriptions, since they then get a slice of time, which counts as work done."""
         had_slice = self.reads.has_subscriptions
         for answer in self.reads.work(self.machine):
-            self._send(answer)
-            self._collect(len(answer))
+            self._send_answer(answer)
+            self._collect_garbage_if_due(len(answer))
         self._progress += self.reads.timed.take_request()
         return had_slice
 
     def _drain_reads(self) -> None:
-        for answer in () if self.replay.verdict.is_wrong else self.reads.drain(self.machine):
-            self._send(answer)
+        if not self.replay.verdict.is_wrong:
+            for answer in self.reads.drain(self.machine):
+                self._send_answer(answer)
 
-    def _send(self, answer: bytes) -> None:
+    def _send_answer(self, answer: bytes) -> None:
         if answer:
             self._write(self.egress, answer)
 
@@ -646,7 +664,7 @@ class Logic:
         snapshot."""
         assert not self.replay.verdict.is_wrong, "only a replica that serves takes snapshots"
         self.snapshots.make_way(request)
-        self._collect_children()
+        self._reap_children()
         self._collect_young()  # Collect first, because garbage that is frozen is never freed.
         # Freeze, because a collection would write to the pages shared with the child, which would
         # then be copied.
@@ -658,6 +676,8 @@ class Logic:
             self._write(self.applied, slots.pack_snapshot_state(state))
 
     def _digest_state(self, group: Group | None) -> None:
+        """Fork the child that digests the state for a CHECK entry: all of it, or one group of
+        actors. Tell consensus if there will be no digest."""
         self._collect_young()  # Collect first, because the fork freezes all objects.
         with self._timed(Activity.FORK):
             self.digest_child.begin(self.machine, group)
@@ -669,6 +689,7 @@ class Logic:
         self._write(self.snapshot, slot)
 
     def _measure_resident_bytes(self) -> int:
+        """Call `resident_bytes`. The pacers get this method, so that they see a replacement."""
         return self.resident_bytes()
 
     def _report_memory(self, is_after_search: bool) -> int:
@@ -680,7 +701,7 @@ class Logic:
         self._write(self.applied, pack_memory(free_bytes, monotonic_ns() - asked_ns, tag))
         return free_bytes
 
-    def _collect_children(self) -> None:
+    def _reap_children(self) -> None:
         """Kill the forked children that hang, and report those that have ended."""
         for task, child in (
             ("snapshot", self.snapshots.regular),
@@ -715,7 +736,7 @@ class Logic:
         began_ns = self.clock_ns()
         try:
             with self._timed(Activity.RESTORE):
-                machine = self.rebuild(self._content(index, content_bytes))
+                machine = self.rebuild(self._snapshot_content(index, content_bytes))
         except ActorsError as error:
             raise OperatorError(
                 f"This code cannot load the snapshot of entry {index}: {error}. Nothing was "
@@ -741,28 +762,28 @@ class Logic:
         self._report_verdict()
         gc.freeze()  # All of these objects live long.
 
-    def _content(self, index: int, content_bytes: int) -> Iterator[bytes]:
+    def _snapshot_content(self, index: int, content_bytes: int) -> Iterator[bytes]:
         """Yield the snapshot's content as it arrives from the journal."""
-        done = 0
+        restored_bytes = 0
         report_ns = monotonic_ns()
-        last = False
-        while not last:
+        has_last_chunk = False
+        while not has_last_chunk:
             run = self.restore.peek(RESTORE_RUN_BYTES)
             if not run:
                 self.doorbell.wait((self.restore,), 0, SLEEP_NS)
                 continue
             contents: list[bytes] = []
             for kind, tag, slot in slots.slots_of(run):
-                assert kind == slots.SNAPSHOT_CHUNK and not last
+                assert kind == slots.SNAPSHOT_CHUNK and not has_last_chunk
                 contents.append(bytes(slots.chunk_content(slot)))
-                last = bool(tag & slots.LAST_CHUNK)
+                has_last_chunk = bool(tag & slots.LAST_CHUNK)
             self.restore.release(len(run))
             for content in contents:
                 yield content
-                done += len(content)
-            if last or monotonic_ns() >= report_ns:
+                restored_bytes += len(content)
+            if has_last_chunk or monotonic_ns() >= report_ns:
                 report_ns = monotonic_ns() + REPORT_NS
-                self.report({"restored": done, "of": content_bytes, "index": index})
+                self.report({"restored": restored_bytes, "of": content_bytes, "index": index})
 
     # The end of the replay, and garbage collection
 
@@ -776,7 +797,7 @@ class Logic:
         gc.freeze()
         self.cycle_pacer.note_start()
 
-    def _collect(self, request_bytes: int) -> None:
+    def _collect_garbage_if_due(self, request_bytes: int) -> None:
         """Collect garbage if that is due, after entries or queries of this size."""
         self.uncollected_bytes += request_bytes
         if self.uncollected_bytes >= COLLECT_EVERY_BYTES:
@@ -785,6 +806,8 @@ class Logic:
             self._collect_youngest()
 
     def _collect_youngest(self) -> None:
+        """Collect the youngest generation, or both young ones if many objects have passed through
+        it since their last collection."""
         self.uncollected_objects += gc.get_count()[0]
         if self.uncollected_objects >= COLLECT_EVERY_OBJECTS:
             self._collect_young()

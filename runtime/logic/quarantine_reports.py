@@ -53,6 +53,7 @@ class QuarantineReports:
             return
         self.next_ns = now_ns + REPORT_NS
         self.counter.set(count)
+        # The count alone would miss new quarantines if as many have ended meanwhile.
         new = max(0, count - self.reported, self._count_later(named))
         ended = self.reported + new - count
         self.reported, self.named = count, named
@@ -63,8 +64,12 @@ class QuarantineReports:
 
     def _count_later(self, named: list[tuple[Owner, Quarantine]]) -> int:
         """Count the quarantines in `named` that began after all those of the last report."""
-        last = max(((each.index, each.ordinal) for _, each in self.named), default=(0, 0))
-        return sum((each.index, each.ordinal) > last for _, each in named)
+        last_reported = max(
+            ((quarantine.index, quarantine.ordinal) for _, quarantine in self.named), default=(0, 0)
+        )
+        return sum(
+            (quarantine.index, quarantine.ordinal) > last_reported for _, quarantine in named
+        )
 
 
 def _described(named: list[tuple[Owner, Quarantine]], machine: Machine) -> list[dict[str, Any]]:
