@@ -40,8 +40,9 @@ END_OF_ENTRY = 2**32 - 1
 Address = tuple[int, bytes]
 """An actor's type id and key."""
 Position = tuple[int, int]
+"""The index of a log entry, and the ordinal of a command within that entry."""
 Command = tuple[Route, bytes]
-"""A route and a key."""
+"""A command's route, which names its actor class and its method, and the key of its target."""
 Findings = dict[tuple[int, bytes], bool]
 """Whether a command's target was found missing, by message id and key. Unlike a route, an id outlasts
 a release."""
@@ -59,6 +60,7 @@ class ActorQuota:
     """The log positions up to which callers have been charged: one for the actors that handlers
     have created, and one for new targets."""
     _has_news: asyncio.Event = field(factory=asyncio.Event, init=False)
+    """Set when the cluster may have created or deleted actors after the positions in `_charged`."""
 
     def reset(self) -> None:
         """Forget the previous cluster's actors."""
@@ -81,8 +83,8 @@ class ActorQuota:
         if deleted is None:
             self._known.clear()
             return
-        for each in deleted:
-            self._known.pop(each, None)
+        for deleted_hash in deleted:
+            self._known.pop(deleted_hash, None)
 
     # Before a command is sent
 
@@ -93,8 +95,10 @@ class ActorQuota:
     async def look_up(self, client: Client, commands: list[Command], has_leader: bool) -> Findings:
         """Ask the leader whether these commands' targets exist.
 
-        If the leader does not answer soon, a limited number of a page's commands pass unchecked. A
-        page that waits here is not read, so its pings would go unanswered and it would reconnect.
+        An HTTP request waits for the answer. A page (a browser's WebSocket) should not wait long:
+        it is not read meanwhile, so its pings would go unanswered and it would reconnect. So if the
+        leader does not answer soon, a page's commands pass unchecked, for as long as the caller's
+        allowance of `unchecked_actors` lasts.
         """
         caller, unchecked = client.principal.caller, client.quota.unchecked_actors
         commands = [*dict.fromkeys(commands)]
@@ -110,6 +114,8 @@ class ActorQuota:
         return {(route.message_id, key): False for route, key in commands}
 
     async def _find(self, caller: str, commands: list[Command]) -> Findings:
+        """Ask the leader about each target. If the command's guard refuses the caller, the target
+        counts as not found missing, so that the quota does not show whether it exists."""
         lookups = (
             FindActor(route.actor.id, key, route.message_id, caller) for route, key in commands
         )
@@ -126,17 +132,19 @@ class ActorQuota:
 
     def charge(self, client: Client, route: Route, key: bytes, findings: Findings) -> bool:
         """Charge for a command's target if it is missing. Returns whether the command may be sent."""
-        quota, id = client.quota, route.message_id
-        if self.is_overdrawn(quota, id):
+        quota, message_id = client.quota, route.message_id
+        if self.is_overdrawn(quota, message_id):
             return False
         if self._knows(route.actor.id, key):
             return True
-        if not findings.get((id, key)):
-            quota.unpaid_targets[id] += 1
+        was_found_missing = findings.get((message_id, key))
+        if not was_found_missing:
+            quota.unpaid_targets[message_id] += 1
             return True
         if not quota.actors.take(_now_s()):
             return False
-        quota.prepaid_targets[id] = min(quota.prepaid_targets[id] + 1, int(quota.actors.size))
+        prepaid = quota.prepaid_targets[message_id] + 1
+        quota.prepaid_targets[message_id] = min(prepaid, int(quota.actors.size))
         self._remember(route.actor.id, key)
         return True
 
@@ -156,8 +164,11 @@ class ActorQuota:
             self._has_news.set()
 
     async def charge_reported(self, web: Callable[[], Container[int]]) -> None:
-        """Charge for the actors that the `web` commands create, until cancelled. Many callers can
-        keep this busy for any length of time, so it is not part of the poll."""
+        """Fetch the cluster's reports of new actors, and charge their creators, until cancelled.
+
+        `web` returns the ids of the commands that are exposed to the web. Many callers can keep
+        this loop busy for any length of time, so it is not part of the web server's regular poll.
+        """
         while True:
             await self._has_news.wait()
             self._has_news.clear()
@@ -167,6 +178,7 @@ class ActorQuota:
             if self._charged is not charged:  # The answer is from another cluster.
                 continue
             report = report or Creations([], None)
+            # An incomplete report says where to continue. A complete one covers all of `index`.
             end = index, END_OF_ENTRY
             self._charged = report.more_after or end, report.more_targets_after or end
             if report.more_after or report.more_targets_after:
@@ -176,6 +188,7 @@ class ActorQuota:
             self._charge_for_targets(report)
 
     def _charge_for_handlers(self, report: Creations, web: Container[int]) -> None:
+        """Charge callers for the actors that the handlers of their `web` commands have created."""
         for caller, message_id, count in report.counts:
             if message_id in web and (quota := self.quotas.find(caller)) is not None:
                 _overdraw(quota, message_id, count)

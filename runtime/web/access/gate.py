@@ -21,7 +21,12 @@ A command or a query passes these steps:
 
 A client is *restricted* if the reserve applies to it. Its *account* is the name under which its
 quota is kept; an HTTP client without one has no quota. A *will* is a command that runs when its
-caller has left.
+caller has left. A *live query* is one whose answer a page is sent again whenever it changes. A
+`Permit` has a *stamp*, which tells a replica on which build's rules the verdict has relied.
+
+After the waiting, the class has the verdicts on calls, on subscriptions, and on connections and
+rates. Its last part takes the news from the cluster: a new connection, a confirmed policy, and the
+answers to the web server's regular *poll* for changes and for the usage of the shared limits.
 """
 
 import asyncio
@@ -57,6 +62,7 @@ UNMARKED_WILL = Refusal(
     "mark the command if it creates no data, or log in.",
 )
 UNCONFIRMED_REPLIES = Refusal(Status.WINDOW_EXCEEDED, "")
+"""Refuses a guest's command while memory is short, until the page has confirmed earlier replies."""
 TOO_MANY_ACTORS = Refusal(
     OVER_LIMIT, "this user has created too many actors: try again later", retry_s=60
 )
@@ -150,13 +156,17 @@ class Gate:
         """
         await request.read(policy)
         client, actor_quota = request.client, self._actor_quota
-        unknown: list[Command] = []
-        for call in request.calls if client.account else ():
-            route = call.purpose in CREATING and policy.exposure.commands.get(call.message_id)
-            if route and actor_quota.needs_lookup(route, call.key, request.findings):
-                unknown.append((route, call.key))
-        if unknown:
-            request.findings |= await actor_quota.look_up(client, unknown, self._link.connected)
+        # A caller with a quota is charged for new actors, so find out which ones exist.
+        to_look_up: list[Command] = []
+        if client.account:
+            for call in request.calls:
+                if call.purpose not in CREATING:
+                    continue
+                route = policy.exposure.commands.get(call.message_id)
+                if route and actor_quota.needs_lookup(route, call.key, request.findings):
+                    to_look_up.append((route, call.key))
+        if to_look_up:
+            request.findings |= await actor_quota.look_up(client, to_look_up, self._link.connected)
         await request.look_up()
         # An HTTP client needs no window, since it has one request at a time.
         if not (client.is_restricted and client.is_page):
@@ -179,19 +189,23 @@ class Gate:
         refusal = self.policy.check_call(client.principal, call.message_id, is_command=is_command)
         if refusal or not client.is_restricted or call.purpose not in CREATING:
             return refusal
-        is_marked = call.message_id in self.policy.leaving
-        # A will (a command that runs when the caller has left) runs later, whatever is scarce by
-        # then. Only `leaves=True` says that it needs no room.
-        if call.purpose is Purpose.WILL and not is_marked:
+        # This is a guest's call that may add to the state, so the reserve applies.
+        is_for_leaving = call.message_id in self.policy.leaving
+        # A will runs later, when the gate can no longer refuse it, however short of room the
+        # cluster is by then. So it must promise to need no room, with `leaves=True`.
+        if call.purpose is Purpose.WILL and not is_for_leaving:
             return UNMARKED_WILL
-        # A guest who is present must be able to leave.
-        is_leaving = is_marked and call.purpose is Purpose.COMMAND
-        return NO_ROOM_FOR_GUESTS if self._reserve.refuses_commands and not is_leaving else None
+        # A guest who is present must be able to leave, even while other commands are refused.
+        leaves_now = is_for_leaving and call.purpose is Purpose.COMMAND
+        if self._reserve.refuses_commands and not leaves_now:
+            return NO_ROOM_FOR_GUESTS
+        return None
 
     def judge(self, client: Client, call: Call, findings: Findings) -> Permit | Refusal:
         """The verdict on a call that `admit` has prepared. It charges the caller, so ask only once."""
         is_query = call.purpose is Purpose.QUERY
         if client.is_restricted and not is_query and self._reserve.refuses_window(call.unanswered):
+            # `admit` has counted this command in the window, and the cluster will not reply to it.
             self._guest_window.answered(client)
             return UNCONFIRMED_REPLIES
         if refusal := self.screen(client, call):
@@ -221,7 +235,7 @@ class Gate:
         return self.policy.check_subscription(client.principal, actor_type, message_id, key)
 
     def judge_subscription_count(self, count: int) -> Refusal | None:
-        """Whether a page that has this many subscriptions and live queries may add one."""
+        """Refuse a page that has `count` subscriptions and live queries, if it may add no more."""
         count_max = self.limits.subscriptions_max
         if count < count_max:
             return None
@@ -230,7 +244,8 @@ class Gate:
         )
 
     def judge_live_query(self, client: Client, count: int) -> Refusal | None:
-        """Whether a permitted query may stay live, while the web server has `count` of them."""
+        """Return the refusal, if a permitted query may not stay live. `count` is the number of
+        live queries in the whole web server."""
         count_max = self.limits.caller_live_queries_max
         if client.quota.live_queries >= count_max:
             return Refusal(OVER_LIMIT, f"A user has at most {count_max} live queries.")
@@ -273,7 +288,8 @@ class Gate:
             self._quotas.disconnect(client.account, client.quota)
 
     def take_session(self, client: Client, session: bytes) -> Refusal | None:
-        """Charge a page for a session, or for a presence, which the cluster keeps as long."""
+        """Charge a page for a session. A presence is charged in the same way, since the cluster
+        keeps it for as long as a session."""
         return None if client.quota.take_session(session, self._clock()) else TOO_MANY_PAGES
 
     def judge_lasting_session(self, client: Client) -> Refusal | None:
@@ -291,7 +307,8 @@ class Gate:
         return Refusal(OVER_LIMIT, f"A caller may send {rate} requests a second.", retry_s=1)
 
     def throttle(self, client: Client, count: int) -> float:
-        """Charge this many requests to the rate. Returns the seconds until they are paid for."""
+        """Charge this many requests to the caller's rate, even if that overdraws it. Returns the
+        seconds until the rate has made up for them."""
         return client.quota.requests.borrow(count, self._clock())
 
     @property

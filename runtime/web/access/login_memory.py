@@ -1,5 +1,7 @@
 """The logins that a caller function has verified, if it is declared with `remember_login`.
 
+The *caller function* is the app's function that says which user a token belongs to (logins.py).
+
 Guarantees: a login is recalled only within the stated time after its check began, and before its
 expiry. Refusals, failures and the empty token are never remembered. Tokens are kept as hashes, and
 guests have a table of their own, so that they evict no user. The tokens of `--token-file` are
@@ -82,6 +84,7 @@ class LoginMemory:
         key = _key_of(token)
         check = self._checks.get(key)
         if check is not None and check.waiting:
+            # Only a success is shared, through the memory. After any other outcome, ask anew.
             await check.outcome()
             return self.recall(token) or await self._ask_and_keep(key, ask)
         check = SharedCheck(asyncio.create_task(self._outcome_of(key, ask)))
@@ -132,7 +135,10 @@ class LoginMemory:
         else:
             table, count_max = self._guests, self.limits.remembered_guests_max
         now_s = self._clock()
-        while table and (len(table) >= count_max or next(iter(table.values())).until_s <= now_s):
+        while table:
+            oldest = next(iter(table.values()))
+            if len(table) < count_max and now_s < oldest.until_s:
+                break
             table.popitem(last=False)
         table[key] = verified
 

@@ -144,8 +144,9 @@ class Logins:
     async def check_again(self, token: str, request: LoginRequest) -> Principal | None:
         """Check the login of an open connection again, without using a remembered login.
 
-        If the caller function queries the cluster, a wait for timers may outlast its time limit. So
-        it gets a second try after such a wait.
+        While the cluster works off a backlog of timers, the app's requests wait. A caller function
+        that queries the cluster may then exceed its time limit, which should not end the login. So
+        after a slow failure, the function gets a second try once requests get through again.
         """
         clock = asyncio.get_running_loop().time
         began_s = clock()
@@ -183,6 +184,7 @@ class Logins:
         raise LoginFailed("The login could not be checked: try again.")
 
     async def _run(self, call: Callable[[], Any]) -> Principal | None:
+        """Call the caller function, in a thread unless it is async, and interpret its result."""
         if self._is_async:
             return _principal_of(await call())
         future = self._threads.submit(call)
@@ -195,13 +197,15 @@ class Logins:
         """Reload the file of shared tokens whenever it has changed, until cancelled."""
         if (path := self.config.token_file) is None:
             return
-        loaded = polled = None
+        # A file's *stamp* is a value that changes when the file does.
+        loaded_stamp = stamp = None
         while True:
-            before, polled = polled, file_stamp(path)
+            previous_stamp = stamp
+            stamp = file_stamp(path)
             # Reload only once the file has stayed the same for two polls. One that is still being
             # written might end in the middle of a secret.
-            if before == polled != loaded:
-                loaded = polled
+            if stamp == previous_stamp and stamp != loaded_stamp:
+                loaded_stamp = stamp
                 self._reload(path)
             await asyncio.sleep(TOKEN_POLL_S)
 
@@ -239,13 +243,13 @@ def _describe(error: BaseException) -> str:
         text += f" (status {status})"
     elif isinstance(error, OSError) and isinstance(error.errno, int):
         text += f" ({errno.errorcode.get(error.errno, error.errno)})"
-    places = [
+    locations = [
         f"{Path(frame.f_code.co_filename).name}:{line}"
         for frame, line in traceback.walk_tb(error.__traceback__)
         if not frame.f_globals.get("__name__", "").startswith(OWN_FRAMES)
     ]
-    if places:
-        text += f" at {' > '.join(places)}"
+    if locations:
+        text += f" at {' > '.join(locations)}"
     return f"{text}. Its text is not shown, since it may hold a credential."
 
 
@@ -283,8 +287,10 @@ class LoginWatch:
     expiring: Callable[[], None] = lambda: None
     """Called shortly before the login expires, so that a page can be asked for a new token."""
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
-    _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)
-    """An expiry, and how long before it a new token is asked for."""
+    _planned_expiry_s: float = field(default=0.0, init=False)
+    """The expiry for which `_renew_before_s` was chosen."""
+    _renew_before_s: float = field(default=0.0, init=False)
+    """How long before the expiry a new token is asked for."""
     _checking: asyncio.Task[None] | None = field(default=None, init=False)
 
     def start(self) -> None:
@@ -296,9 +302,10 @@ class LoginWatch:
         left_s = self.principal.expires_s - time.time()
         if left_s < math.inf:
             # A recheck of the same login must not postpone the request for a new token.
-            if self._renewal[0] != self.principal.expires_s:
-                self._renewal = self.principal.expires_s, min(RENEW_BEFORE_S, left_s / 2)
-            self._timers.append(later(left_s - self._renewal[1], self.expiring))
+            if self._planned_expiry_s != self.principal.expires_s:
+                self._planned_expiry_s = self.principal.expires_s
+                self._renew_before_s = min(RENEW_BEFORE_S, left_s / 2)
+            self._timers.append(later(left_s - self._renew_before_s, self.expiring))
             self._timers.append(later(left_s, self._expire))
 
     def renew(self, token: str) -> None:
@@ -314,6 +321,7 @@ class LoginWatch:
         self.end(EXPIRED)
 
     async def _check(self) -> None:
+        """Check the token. End the connection unless only the login's expiry has changed."""
         checked = self.token
         try:
             principal = await self.logins.check_again(checked, self.request)

@@ -6,7 +6,7 @@ release that loosens a guard may also have taken the message off the list, and t
 tell.
 
 In this file, `own` has the rules of the web server's App, and `active` those of the cluster's
-active build.
+active build. A rule is an `Admits`, which says whom the guard of a message admits.
 
 Guarantee: a message that only the list exposes is never opened to all users, to guests, or to
 subscriptions without a key, unless the web server's own code does so too.
@@ -27,32 +27,34 @@ def with_own_list(
     `active` must have a rule for everything in `own`. `withheld` is from `unguarded_emitters`."""
     calls = dict(active.calls)
     event_guards = {actor_type: dict(rules) for actor_type, rules in active.event_guards.items()}
-    added = exposure.app.listed_web_ids.difference(active.exposed)
+    only_listed = exposure.app.listed_web_ids.difference(active.exposed)
+    # These messages have lost their guard in the active build, so they are not exposed.
     unguarded: set[int] = set()
-    for id in added & own.calls.keys():
+    for id in only_listed & own.calls.keys():
         if _has_lost_guard(own.calls[id], calls[id]):
             unguarded.add(id)
         else:
             calls[id] = _stricter(own.calls[id], calls[id])
     for actor_type, id in exposure.events.values():
-        if id not in added:
+        if id not in only_listed:
             continue
         own_rule, active_rule = own.readers(actor_type, id), active.readers(actor_type, id)
         if (actor_type, id) in withheld:
-            # If this class only borrows the event, the other classes keep it.
+            # Hide the event altogether only if it is this class's own. If the class only sends
+            # another class's event, the other classes keep it.
             if id in exposure.app.actor_types[actor_type].named_events.values():
                 unguarded.add(id)
         elif id in event_guards.get(actor_type, ()):
             event_guards[actor_type][id] = _stricter(own_rule, active_rule)
         elif (rule := _stricter(own_rule, active_rule)) is not active_rule:
-            # The actor's other events stay open.
+            # Give this event a rule of its own, so that the actor's other events keep theirs.
             event_guards.setdefault(actor_type, {})[id] = rule
     return evolve(
         active,
         calls=calls,
         event_guards=event_guards,
-        exposed=[*active.exposed, *(added - unguarded)],
-        need_key=[*active.need_key, *added.intersection(own.need_key)],
+        exposed=[*active.exposed, *(only_listed - unguarded)],
+        need_key=[*active.need_key, *only_listed.intersection(own.need_key)],
     )
 
 
@@ -60,17 +62,22 @@ def unguarded_emitters(
     exposure: Exposure, own: AccessRules, active: AccessRules
 ) -> set[tuple[int, int]]:
     """The actor type and the id of each event that only the list exposes, where it has lost its guard."""
-    added = exposure.app.listed_web_ids.difference(active.exposed)
+    only_listed = exposure.app.listed_web_ids.difference(active.exposed)
     return {
         (actor_type, id)
         for actor_type, id in exposure.events.values()
-        if id in added
+        if id in only_listed
         and _has_lost_guard(own.readers(actor_type, id), active.readers(actor_type, id))
     }
 
 
 def stamps_for_own_list(exposure: Exposure, own: AccessRules) -> dict[int, int]:
-    """The stamps of the listed commands and queries, which no build has to expose."""
+    """Return the stamp of each listed command and query, by id.
+
+    A request's *stamp* tells a replica what the web server has relied on. Usually that is a build
+    which exposes the method, but no build has to expose these methods. So the stamp says only that
+    the guard must still name particular callers (WHILE_GUARDED), or nothing (0).
+    """
     listed = exposure.app.listed_web_ids & own.calls.keys()
     return {id: WHILE_GUARDED if own.calls[id].names_callers else 0 for id in listed}
 

@@ -6,6 +6,10 @@ that build. Equal policies give equal verdicts. So the pages and streams that on
 admitted must be closed if, and only if, an unequal policy replaces it. A verdict that depends on
 the state is left to a replica. A build that was made with leftfold 0.10.0 or earlier may expose a
 message without a guard. No page may use such a message.
+
+A *rule* (`Admits`) says whom a guard admits, as far as that can be told without the state: anyone,
+all users, the actor's owner, or the callers that a function returns. It is UNDECLARED if there is
+no guard. An event's *audience* is the callers who may read it (actors/access/private_events.py).
 """
 
 from enum import Enum, auto
@@ -83,8 +87,9 @@ class Policy:
     ) -> Policy:
         """Build the policy for the messages in `exposure`.
 
-        `active` has the cluster's rules, if they are known. They also narrow what is exposed,
-        except for what the web server lists in an App of its own.
+        `active` has the rules of the cluster's active build, if they are known. A message is served
+        only if those rules expose it too. The exception is a web server that `has_own_list`: it
+        runs another App than the replicas, and adds the messages that this App lists (own_list.py).
         """
         own = access_rules(exposure.app)
         active = active or own
@@ -100,12 +105,12 @@ class Policy:
         readers = active.events
         exposed = set(active.exposed)
         # This has an item for every event that is served, so its keys also act as their list.
-        needs_key = {
-            (actor_type, id): id in active.need_key
-            or active.readers(actor_type, id) is Admits.CURRENT
-            for actor_type, id in exposure.events.values()
-            if id in exposed and (actor_type, id) not in unguarded
-        }
+        needs_key: dict[tuple[int, int], bool] = {}
+        for actor_type, id in exposure.events.values():
+            if id in exposed and (actor_type, id) not in unguarded:
+                needs_key[actor_type, id] = (
+                    id in active.need_key or active.readers(actor_type, id) is Admits.CURRENT
+                )
         return cls(
             exposure,
             commands={id: calls[id] for id in exposure.commands if id in exposed},
@@ -219,15 +224,17 @@ class Policy:
     def audience_of(self, event: EventFrame) -> bytes | None:
         """Return an event's stored audience, narrowed by this build's rule.
 
-        The result stays marked as coming from the actor's class only if a replica has to check the
-        readers. It is None if the event was public when it was emitted, but the class now names its
-        readers, since nobody can tell whom it would have named then.
+        An audience that the actor's class has named is stored with the mark FROM_CLASS. The result
+        keeps that mark only if a replica has to check the readers. The first case that applies is:
 
-        The cases, in order: an audience that the event has named itself stays as it is. So does any
-        audience under a rule that lists readers (LISTED or CURRENT). Nobody gets an event that left
-        its readers to a rule which is now gone, or whose class has no rule. Under OWNER, only the
-        caller whose name is the actor's key remains. Any other rule leaves the stored audience,
-        without the mark.
+        - The event has named its audience itself, with `to=`. That audience stays.
+        - A function lists the readers now (LISTED or CURRENT). The stored audience stays. If the
+          event was public when it was emitted, the result is None, since nobody can tell whom the
+          function would have named then.
+        - The event has left its readers to a function that is now gone (CURRENT_AUDIENCE), or the
+          class has no rule. Nobody gets the event.
+        - The rule is OWNER. Only the caller whose name is the actor's key remains.
+        - The rule admits anyone, or all users. The stored audience stays, without the mark.
         """
         stored, rule = event.audience, self._readers_of(event.actor_type, event.message_id)
         if stored and not is_from_class(stored):

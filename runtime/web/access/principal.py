@@ -35,6 +35,7 @@ class Principal:
 
         `own` identifies a guest who belongs to no group.
         """
+        # The NUL sets the accounts of guests apart from the names of users.
         return self.caller if self.guest is None else f"\0{self.guest.group or own}"
 
     def address_of(self, session: bytes) -> bytes:
@@ -46,7 +47,7 @@ class Principal:
         if not self.caller:
             return alias_of(session)
         address = digest(session + self.caller.encode())
-        while address.startswith(PAGE_MARK):
+        while address.startswith(PAGE_MARK):  # That prefix is reserved (guest_sessions.py).
             address = digest(address)
         return address
 

@@ -31,10 +31,12 @@ class ActiveBuild:
     """Loads builds."""
 
     own: App
+    """The App that the web server was started with."""
     name: str
     """`module:attribute` of the app that the web server was started with."""
     calls: ClusterCalls
     own_names: str = ""
+    """The names of the web server's own build. If empty, they are computed from the files."""
     directory: Path | None = None
     other_app: str = field(default="", init=False)
     """The `module:attribute` of the replicas, if it is not that of the web server."""
@@ -54,18 +56,24 @@ class ActiveBuild:
         """The App to serve now, with the ids of this cluster. Raises OperatorError if the active
         build cannot be imported."""
         app = await self._import()
+        # The log assigns the ids of actors and messages. Ask for them in batches that fit a frame.
         names, ids = [*app.ids], dict[str, int]()
-        step = max(1, batch_bytes(self.calls.frame_bytes_max) // NAME_BYTES_MAX)
-        for at in range(0, len(names), step):
-            _, answer = await self.calls.system_query(ReadIds(names[at : at + step]))
-            ids |= {} if answer is None else answer.assigned
+        batch_size = max(1, batch_bytes(self.calls.frame_bytes_max) // NAME_BYTES_MAX)
+        for at in range(0, len(names), batch_size):
+            _, answer = await self.calls.system_query(ReadIds(names[at : at + batch_size]))
+            if answer is not None:
+                ids |= answer.assigned
         try:
             return app.numbered(ids)
         except DefinitionError as error:
             raise OperatorError(f"{error}.") from None
 
     def has_own_list(self, app: App, rules: AccessRules | None) -> bool:
-        """Whether the App that `load` has returned differs from that of the replicas."""
+        """Whether the App that `load` has returned differs from that of the replicas.
+
+        If the log has no sources, it does not name the replicas' App. The two then count as
+        different if this App has listed a message that the cluster's first rules did not expose.
+        """
         if self._has_listed_more is None and rules is not None:
             self._has_listed_more = not app.listed_web_ids.issubset(rules.exposed)
         return bool(self.other_app if self._knows_app else self._has_listed_more)

@@ -18,6 +18,12 @@ There are three kinds of call:
 
 Once a call has been resent, a refusal no longer proves that it did not run, since the earlier copy
 may have. That is why `was_resent` decides how a call may fail.
+
+`_call` registers and sends a call, and `take` handles what the cluster says about it. To *recall* a
+request is to withdraw it from the queue of an overloaded leader. In the parameters, `id` and
+`version` name the message, `key` is the actor's key, and `caller` is the name that guards see.
+`user` only chooses the share. `stamp` tells a replica by which build's rules the web server has
+admitted the request (actors/machine/withdrawn_methods.py).
 """
 
 import asyncio
@@ -80,9 +86,10 @@ class TurnedAway(Exception):
 
 
 class Call(msgspec.Struct, eq=False):
-    """A request without an answer."""
+    """A request that awaits its answer."""
 
     number: int
+    """The request's number in its session."""
     frames: bytes
     answer: asyncio.Future[Response]
     sent_at_s: float
@@ -95,8 +102,8 @@ class Call(msgspec.Struct, eq=False):
     retry: asyncio.TimerHandle | None = None
     was_resent: bool = False
     no_room: NoRoom | None = None
-    """The error to raise, once `frames` hold the command's stand-in: an empty command with the same
-    number."""
+    """Set once `frames` hold a *stand-in* for the command: an empty command with the same number
+    (see `_take_refused`). This error is raised if the reply shows that the original never ran."""
 
 
 @define(eq=False, slots=False)
@@ -159,6 +166,8 @@ class ClusterCalls:
         if id != SYSTEM:
             session = self._query_session_of(user)
         elif version == message_version(FindActor):
+            # In a system request, the version field says which request it is. This lookup is made
+            # for users' commands, so it must not hold up the web server's own queries.
             session = self._query_sessions[number % SHARES]
         else:
             session = self._own_session
@@ -188,18 +197,19 @@ class ClusterCalls:
         If `session` is given, that session stays open, so the cluster keeps the reply.
         """
         self._check_size(key, len(body))
-        used = Session(session or secrets.token_bytes(SESSION_BYTES), caller)
-        while (earlier := self._calls.get((used.id, 0))) is not None:
+        call_session = Session(session or secrets.token_bytes(SESSION_BYTES), caller)
+        while (earlier := self._calls.get((call_session.id, 0))) is not None:
             # Wait for the earlier command in this session, which has the same idempotency key.
             await asyncio.wait([earlier.answer])
-            await asyncio.sleep(0)
-        frame = frames.command(id, used.id, 1, 1, key, body, version)
-        call = Call(1, frame, self._loop.create_future(), time.time(), session=used)
+            await asyncio.sleep(0)  # Let its task remove it from `_calls`.
+        # It is the session's request number 1, and the only one that is unanswered.
+        frame = frames.command(id, call_session.id, 1, 1, key, body, version)
+        call = Call(1, frame, self._loop.create_future(), time.time(), session=call_session)
         try:
-            return await self._call((used.id, 0), call)
+            return await self._call((call_session.id, 0), call)
         finally:
             if not session:
-                self.sessions.close(used)
+                self.sessions.close(call_session)
 
     async def user_command(
         self,
@@ -216,6 +226,7 @@ class ClusterCalls:
         self._check_size(key, len(body))
         session = self.sessions.take(caller, self._query_session_of(user)[:SHARE_BYTES])
         number = session.number
+        # The stamp shares a field with the count of unanswered commands, which is 1.
         frame = frames.command(id, session.id, number, 1 | stamp, key, body, version)
         answer = self._loop.create_future()
         call = Call(number, frame, answer, time.time(), SlotType.COMMAND, session, may_fail=True)
@@ -231,7 +242,8 @@ class ClusterCalls:
         self.sessions.close(session)
         if number == 1 or reply.status not in SESSION_LOST:
             return reply
-        # The session has vanished since its last command, as after a restore.
+        # The session has vanished since its last command, as after a restore. If an earlier copy
+        # was sent, the outcome is unknown. Otherwise the command has not run, so try a new session.
         if call.was_resent:
             raise TimeoutError
         self.sessions.close_idle()
@@ -239,18 +251,19 @@ class ClusterCalls:
 
     async def system_query(self, request: Command[R]) -> tuple[int, R | None]:
         """The index of the answer, and the answer; None from a cluster that does not offer it."""
-        number = message_version(type(request))
-        answer = await self.query(SYSTEM, number, NO_KEY, encode_body(request), b"")
+        version = message_version(type(request))
+        answer = await self.query(SYSTEM, version, NO_KEY, encode_body(request), b"")
         return answer.index, system_reply(type(request), answer)
 
     async def system_command(
         self, request: Command[Any], caller: bytes = b"", *, user: str | None = None
     ) -> Response:
-        """The reply, for `system_reply`. With a `user`, it may fail like `user_command`."""
-        number, body = message_version(type(request)), encode_body(request)
+        """Send a system command, and return its reply, which `system_reply` decodes. With a `user`,
+        it may fail like `user_command`."""
+        version, body = message_version(type(request)), encode_body(request)
         if user is None:
-            return await self.command(SYSTEM, number, NO_KEY, body, caller)
-        return await self.user_command(SYSTEM, number, NO_KEY, body, caller, user)
+            return await self.command(SYSTEM, version, NO_KEY, body, caller)
+        return await self.user_command(SYSTEM, version, NO_KEY, body, caller, user)
 
     def _check_size(self, key: bytes, body_bytes: int) -> None:
         if len(key) > self.key_bytes_max:
@@ -270,6 +283,7 @@ class ClusterCalls:
             self.send(call.frames)
 
     async def _call(self, name: tuple[bytes, int], call: Call) -> Response:
+        """Send a call, and keep it in `_calls` under `name` until it ends."""
         self._calls[name] = call
         self._send(call)
         try:
@@ -366,7 +380,8 @@ class ClusterCalls:
             if refusal.reason == MEMORY_FULL:
                 call.frames = frames.command(SYSTEM, refusal.session, call.number, 1, NO_KEY, b"")
                 call.no_room = NoRoom(refusal)
-        call.retry = call.retry or self._loop.call_later(RETRY_S, self._send_again, call)
+        if call.retry is None:
+            call.retry = self._loop.call_later(RETRY_S, self._send_again, call)
 
 
 def system_reply(request: type[Command[R]], response: Response) -> R | None:

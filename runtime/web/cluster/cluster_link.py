@@ -3,6 +3,11 @@
 It finds the leader, and fails over, as any client does. What is sent while there is no
 connection is dropped: the listener hears of each new connection, and unanswered requests are
 resent. A session's requests are numbered, so the cluster executes none of them twice.
+
+A `_Connection` is one attempt to use one replica, and splits its bytes into frames. It begins with
+a *greeting*, which ends with the replica's WELCOME. `ClusterLink.run` makes one connection after
+another, and `ClusterLink.received` passes their frames on to the `ClusterListener`. A *departure*
+says why a connection has ended, which decides where the next one goes.
 """
 
 import asyncio
@@ -63,13 +68,16 @@ class _Connection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.greeting = Greeting()
         self.partial = b""
+        """The beginning of a frame whose rest has not arrived."""
         self.joiner = Joiner(frames.FRAME_BYTES_MAX)
+        """Joins the parts in which a large answer arrives."""
         self.departure: failover.Departure | None = None
         """Why the connection ends; the first cause takes precedence."""
         self.retries = 0
         """How many rounds of refusals there have been since the last answer."""
         self.retry_at_s = 0.0
-        """Rejections before this time belong to the last retry, however many browsers get one."""
+        """When the next round of refusals begins. All refusals until then count as one round,
+        however many browsers get one."""
         self._loop = asyncio.get_running_loop()
         self.greeted: asyncio.Future[None] = self._loop.create_future()
         self.lost: asyncio.Future[None] = self._loop.create_future()
@@ -123,7 +131,8 @@ class _Connection(asyncio.Protocol):
                 return
             if end - at < length:
                 break
-            frame, at = data[at : at + length], at + length
+            frame = data[at : at + length]
+            at += length
             if kind != part_type:
                 batch.append((kind, frame))
             elif answer := self.joiner.add(frame):
@@ -193,7 +202,8 @@ class ClusterLink:
         return self._lookout.greeting(frames.ANY_CLUSTER, token, has_tls=has_tls)
 
     def send(self, data: bytes, *, is_answered: bool = True) -> None:
-        """Send frames, or drop them if there is no connection."""
+        """Send frames, or drop them if there is no connection. `is_answered` says whether the
+        replica is expected to answer them."""
         if self._connection is not None:
             self._connection.write(data)
             self._waiting |= is_answered
@@ -249,7 +259,8 @@ class ClusterLink:
         for kind, frame in batch:
             is_about_members = kind in ABOUT_MEMBERS
             is_welcomed = self._connection is connection
-            if (is_about_members or not is_welcomed) and not connection.greet(frame):
+            is_for_greeting = is_about_members or not is_welcomed
+            if is_for_greeting and not connection.greet(frame):
                 return
             if kind in ANSWERS:
                 if not has_answers:
@@ -293,9 +304,12 @@ class ClusterLink:
         self._outage.end()
 
     def _note_queued(self, frame: bytes) -> None:
-        """Count a notice of waiting for timers as an answer, so that the link stays with this
-        replica. On another connection, the requests would wait again, and could no longer be
-        recalled."""
+        """Handle the leader's notice that requests wait in its queue.
+
+        If they wait for a backlog of timers, the notice counts as an answer, so that the link stays
+        with this replica. On another connection, the requests would wait again, and could no longer
+        be withdrawn from the queue.
+        """
         notice = frames.decode(frame)
         assert isinstance(notice, frames.Queued)
         if notice.is_for_timers:
@@ -303,8 +317,11 @@ class ClusterLink:
             self._liveness.answered()
 
     def _leave_refusing(self, connection: _Connection, frame: bytes) -> bool:
-        """Leave the replica if the failover rule says so; the listener then hears of the next
-        connection. Otherwise the request's sender retries it."""
+        """Handle a REFUSED frame, and return whether the link leaves the replica because of it.
+
+        If it leaves, the listener resends the request on the next connection. Otherwise the refusal
+        must be passed on, so that the request's sender retries it.
+        """
         (refused,) = frames.Decoder().receive(frame)
         assert isinstance(refused, frames.Refused)
         decision = failover.on_rejection(

@@ -58,6 +58,7 @@ class EventFeed:
         """Start again with empty streams, for another policy or cluster."""
         self.pause()
         limits = self.config.limits
+        # `needs_key` has an item for every event that is served. Group their ids by actor type.
         listed: dict[int, frozenset[int]] = {}
         for actor_type, id in self.policy.needs_key:
             listed[actor_type] = listed.get(actor_type, frozenset()) | {id}
@@ -101,7 +102,8 @@ class EventFeed:
 
     def _subscribe(self, stream: EventStream) -> None:
         self._unsubscribe(stream)
-        stream.number = self._last_number = self._last_number + 1
+        self._last_number += 1
+        stream.number = self._last_number
         wanted = self.session, stream.number, stream.position, stream.actor_type
         self.send(frames.subscribe(*wanted, all_private=self.config.caller_of is not None))
 
@@ -155,6 +157,7 @@ class EventFeed:
         try:
             if event.message_id in stream.listed:
                 if (audience := self.policy.audience_of(event)) is None:
+                    # Nobody can tell who may read this event, so the stream restarts after a gap.
                     stream.lost(event.position)
                     return
                 event.audience = audience

@@ -4,23 +4,24 @@ The web server subscribes once, however many browsers there are. It retains what
 retains, so a browser that reconnects gets what it has missed from here. Every browser reads at its own
 position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
 
-An event's *audience* is the callers who may read it. Two kinds of events also need a replica to
-check that the reader is in the audience now (reader_checks.py).
+An event's *audience* is the callers who may read it. It is stored with the event, as bytes that are
+empty for a public event (actors/access/private_events.py). Two kinds of events also need a *check*,
+in which a replica confirms that the reader is in the actor's audience now (reader_checks.py):
 
-The first kind stores the callers that the actor's class named when it was emitted. It is checked
-unless the reader was already subscribed at that time. The second kind (`audience="current"`) stores
-no callers, and is always checked. It must also come from the actor that has its key now, and not
-from a deleted one.
+- An event that stores the callers whom the actor's class named when it was emitted
+  (`is_from_class`). It is checked unless the reader was already subscribed at that time.
+- An event of a class with `audience="current"`, which stores no callers (CURRENT_AUDIENCE). It is
+  always checked. It must also come from the actor that has its key now, and not from a deleted one.
 
-If the check gives no verdict, a reader whom the event names is told of a gap. Other readers are
-told nothing, since they might be outsiders.
+If the check gives no verdict, the event is *doubtful*, and is withheld. A reader whom the event
+names is told of a gap. Other readers are told nothing, since they might be outsiders.
 
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
 Its *origin* is the key of its actor, together with the caller who caused it, if the event stores
 one. A *topic* is what a reader subscribes to.
 
 The `EventStream` holds the events. Each reader has a `Cursor`, which takes the next events of its
-topic as a `Scan`, shared with all readers at that place, and filters them for its caller. A read
+topic as a `Scan`, shared with all readers at that point, and filters them for its caller. A read
 that needs a check takes two calls: the first asks a replica and returns nothing, and the second,
 after the reader is woken, returns the events that have passed.
 """
@@ -48,7 +49,8 @@ Topic = tuple[int, bytes | None]
 """A message id, and the key of one actor, or None for all."""
 
 SPARE_SHARE = 8
-"""Old events are removed only once a limit is exceeded by 1/8, since that moves all the others."""
+"""Old events are removed only once a limit is exceeded by 1/8, since each removal from the front of
+the list moves all the remaining events."""
 
 SCANNED_MAX = 5_000
 """How many events one call of `read` scans, so that a lagging browser delays no other."""
@@ -64,6 +66,9 @@ def _callers_of(audience: bytes) -> frozenset[bytes]:
 
 
 def _is_of_current_actor(position: Position, first_event: Position | None) -> bool:
+    """Return whether an event comes from the actor that has its key now. `first_event` is the
+    position of that actor's first event that stores no callers. Earlier ones are from a deleted
+    actor with the same key."""
     return first_event is not None and position >= first_event
 
 
@@ -98,8 +103,8 @@ class Scan:
         self.has_current_audience = CURRENT_AUDIENCE in audiences
 
     def to_check(self, caller: bytes, history_end: int) -> dict[int, Origin]:
-        """Return the origins of the events that a caller gets only after a check, by serial
-        number."""
+        """Return the origins of the events that a caller gets only after a check, by serial number.
+        The events before `history_end` may be older than the caller's subscription."""
         return {
             serial: origin
             for serial, _, origin, _, audience in self.events
@@ -138,17 +143,19 @@ class Scan:
         )
 
     def _names(self, audience: bytes, caller: bytes) -> bool:
+        """Return whether a stored audience includes the caller. An empty one includes everybody."""
         return not audience or caller in self._callers[audience]
 
 
 @define(eq=False)
 class CatchUp:
-    """The events that were fetched after an outage, for the readers who may have subscribed during
-    it.
+    """The extent of the events that were fetched after an outage of the cluster's connection.
 
-    All readers who subscribe between two contacts with the cluster share one of these. If an outage
-    had begun by then, the events that arrive after it may be older than their subscriptions, and
-    are checked like past events.
+    A reader may subscribe during an outage. The events that the stream fetches afterwards are then
+    new to the stream, but may be older than the subscription, so they are checked as past events.
+
+    The stream cannot tell when exactly an outage began. So all readers who subscribe between two
+    contacts with the cluster share one `CatchUp`, whose `end` stays 0 while the stream is live.
     """
 
     end: int = 0
@@ -230,8 +237,8 @@ class EventStream:
             # Let the readers of quiet actors advance before their position is trimmed away.
             self._touched.update(self.wake)
             self._unannounced = self._unannounced_bytes = 0
-        spare = 1 + 1 / SPARE_SHARE
-        if len(self._events) > self.kept_max * spare or self._bytes > self.kept_bytes_max * spare:
+        slack = 1 + 1 / SPARE_SHARE
+        if len(self._events) > self.kept_max * slack or self._bytes > self.kept_bytes_max * slack:
             self._trim()
 
     def guard_of(self, message_id: int) -> GuardName:
@@ -268,7 +275,8 @@ class EventStream:
 
     def wake_readers(self) -> None:
         """Wake the readers of the events that have arrived since the last call."""
-        touched, self._touched, end = self._touched, set[Topic](), self.end
+        touched, self._touched = self._touched, set[Topic]()
+        end = self.end
         for topic in touched:
             for wake in [*self.wake.get(topic, {}).values()]:
                 wake()
@@ -276,16 +284,19 @@ class EventStream:
 
     def _trim(self) -> None:
         """Remove the oldest events, until the rest are within both limits."""
-        removed = max(0, len(self._events) - self.kept_max)
-        # An event's size is that of its frame and its audience, which are its last two items.
-        size = self._bytes - sum(len(event[3]) + len(event[4]) for event in self._events[:removed])
-        while size > self.kept_bytes_max:
-            size -= len(self._events[removed][3]) + len(self._events[removed][4])
-            removed += 1
-        self.floor = self._events[removed - 1][0]
-        self.first += removed
-        self._bytes = size
-        del self._events[:removed]
+        removed_count = max(0, len(self._events) - self.kept_max)
+        kept_bytes = self._bytes
+        for _, _, _, frame, audience in self._events[:removed_count]:
+            kept_bytes -= len(frame) + len(audience)
+        while kept_bytes > self.kept_bytes_max:
+            _, _, _, frame, audience = self._events[removed_count]
+            kept_bytes -= len(frame) + len(audience)
+            removed_count += 1
+        last_removed_position, _, _, _, _ = self._events[removed_count - 1]
+        self.floor = last_removed_position
+        self.first += removed_count
+        self._bytes = kept_bytes
+        del self._events[:removed_count]
 
     # What browsers read
 
@@ -304,7 +315,8 @@ class EventStream:
         at = len(self._events)
         while at and count:
             at -= 1
-            count -= self._matches(at, topic, caller, first_event)
+            if self._matches(at, topic, caller, first_event):
+                count -= 1
         return self.first + at
 
     def position_before(self, serial: int) -> Position:
@@ -326,12 +338,14 @@ class EventStream:
     def _scan(self, topic: Topic, serial: int, bytes_max: int) -> Scan:
         matching: list[tuple[int, Position, Origin, bytes, bytes]] = []
         audiences: set[bytes] = set()
+        topic_id, topic_key = topic
         size = 0
         at = max(0, serial - self.first)
         limit = min(len(self._events), at + SCANNED_MAX)
         while at < limit and size < bytes_max:
             position, message_id, origin, frame, audience = self._events[at]
-            if message_id == topic[0] and topic[1] in (None, origin[0]):
+            key, _ = origin
+            if message_id == topic_id and topic_key in (None, key):
                 matching.append((self.first + at, position, origin, frame, audience))
                 size += len(frame)
                 # Each new audience has to be decoded, so its size counts too.
@@ -342,8 +356,10 @@ class EventStream:
         return Scan(matching, self.first + at)
 
     def _matches(self, at: int, topic: Topic, caller: bytes, first_event: Position | None) -> bool:
+        """Return whether `_events[at]` belongs to the topic, and counts for this caller."""
         position, message_id, (key, _), _, audience = self._events[at]
-        if message_id != topic[0] or topic[1] not in (None, key):
+        topic_id, topic_key = topic
+        if message_id != topic_id or topic_key not in (None, key):
             return False
         if audience == CURRENT_AUDIENCE:
             return _is_of_current_actor(position, first_event)
@@ -357,6 +373,7 @@ class Cursor:
     stream: EventStream
     topic: Topic
     serial: int
+    """The serial number of the next event to scan."""
     _after: Position | None = None
     """The position that the reader asked for, until the stream has reached it: another web server,
     or the answer to a query, may have been ahead of this stream."""
@@ -372,7 +389,8 @@ class Cursor:
     _catch_up: CatchUp = field(init=False)
     _is_checking: bool = field(default=False, init=False)
     _checked: tuple[bytes, int, int] | None = field(default=None, init=False)
-    """The result of a check, until it is read."""
+    """The frames that have passed a check, their count, and the serial number after them. They stay
+    here until `read` returns them."""
     _has_doubtful: bool = field(default=False, init=False)
     """Whether that result lacks an event because the check gave no verdict. It is reset once the
     gap is reported."""
@@ -416,15 +434,16 @@ class Cursor:
         Events are missed if they are no longer retained, or if their check gave no verdict.
         """
         stream, after = self.stream, self._after
-        # The events under check come before any that have expired.
+        # A check holds on to its events, even if the stream has dropped them meanwhile. They come
+        # first, so for now the only possible gap is an event that got no verdict.
         if self._is_checking or self._checked:
             has_gap, self._has_doubtful = self._has_doubtful, False
             return has_gap
         if after is None:
-            gap = self.serial < stream.first
-            if gap:
+            has_gap = self.serial < stream.first
+            if has_gap:
                 self.serial = stream.first
-            return gap
+            return has_gap
         # The reader has named a position, which the stream may not have reached yet. Look it up
         # anew until the stream has; from then on the serial number suffices.
         self.serial = stream.serial_after(after)
@@ -450,19 +469,22 @@ class Cursor:
         scan = stream.scan(self.topic, serial, bytes_max)
         # *History* is the events that may have been emitted before the reader subscribed.
         is_history = serial < self._history_end or serial < self._catch_up.end
-        if not self.caller or not (is_history or scan.has_current_audience):
+        may_need_check = is_history or scan.has_current_audience
+        if not self.caller or not may_need_check:  # No audience names a reader without a name.
             return scan.read(self.caller)
         to_check = scan.to_check(self.caller, max(self._history_end, self._catch_up.end))
-        if not to_check or self.checks is None:
+        if not to_check or self.checks is None:  # Empty verdicts let no checked event pass.
             return scan.read_checked(self.caller, to_check, Verdicts())
         answer = partial(self._end_check, scan, to_check)
-        guard = stream.guard_of(self.topic[0])
+        message_id, _ = self.topic
+        guard = stream.guard_of(message_id)
         question = Question(self.caller.decode(), guard, {*to_check.values()}, answer)
         self._is_checking = True
         self.checks.ask(self, question)
         return b"", 0, serial
 
     def _end_check(self, scan: Scan, checked: dict[int, Origin], verdicts: Verdicts) -> None:
+        """Keep the events that the verdicts let pass, and wake the reader to fetch them."""
         self._is_checking = False
         self._checked = scan.read_checked(self.caller, checked, verdicts)
         if verdicts.doubtful:
@@ -480,7 +502,10 @@ class Cursor:
             serial = stream.serial_after(self._after)
         elif self._is_idle:
             serial = max(serial, stream.announced)
-        if serial < stream.first or (position := stream.position_before(serial)) <= self._reported:
+        if serial < stream.first:  # There is a gap to report first.
+            return None
+        position = stream.position_before(serial)
+        if position <= self._reported:
             return None
         self._reported = position
         return position
@@ -503,6 +528,7 @@ class Cursor:
         self._is_idle = is_at_end and self._wake is not None
 
     def _skip_other_topics(self) -> None:
+        """Move an idle cursor past the announced events. Any of its topic would have woken it."""
         if self.serial < self.stream.announced:  # noqa: PLR1730 (`max` is slower, for each reader)
             self.serial = self.stream.announced
 

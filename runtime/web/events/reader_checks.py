@@ -1,6 +1,8 @@
 """Asks the cluster whether the readers of events are in their actors' audiences now.
 
-An actor's *audience* is the callers who may read its events.
+An actor's *audience* is the callers who may read its events. A *reader* is one subscription of a
+page or a stream. It asks a `Question`, and gets `Verdicts`. `ReaderChecks` merges the waiting
+questions, splits them into *parts* that each fit into one query, and hands out the answers.
 
 Guarantees: each answer comes from a query that was sent after its question, and is used only once.
 It comes from the build whose policy is in force, since another may name more readers and expose
@@ -32,7 +34,9 @@ GuardName = tuple[int, int]
 Origin = tuple[bytes, str | None]
 """The key of an actor, and the sender if its event stores one."""
 Actor = tuple[GuardName, Origin]
+"""One audience to check. A real actor counts once for each guard and each sender."""
 Readers = dict[Actor, set[str]]
+"""The callers to check against each audience."""
 
 
 @define
@@ -41,8 +45,8 @@ class Verdicts:
     caller."""
 
     admitting: dict[Origin, Position | None] = field(factory=dict[Origin, Position | None])
-    """The origins that admit the caller, each with its actor's first event that stores no
-    callers."""
+    """The origins that admit the caller, each with the position of its actor's first event that
+    stores no callers. Any such event before that position is from a deleted actor."""
     doubtful: set[Origin] = field(factory=set[Origin])
     """The origins whose audience has given no verdict."""
 
@@ -134,7 +138,8 @@ class ReaderChecks:
         return verdicts
 
     async def _check(self, part: Readers, verdicts: VerdictsByReader) -> None:
-        """Add to `verdicts`. Raises PolicyOutdated."""
+        """Ask the cluster about one part, and add the answer to `verdicts`. If the query fails, ask
+        about each of its actors alone. Raises PolicyOutdated."""
         _, answer = await self.calls.system_query(_request(part, self.build))
         if answer is None and len(part) > 1:
             # One slow guard must not cost the other actors their events.
@@ -145,8 +150,9 @@ class ReaderChecks:
                 "The leader could not check who may read some events, so they are withheld. "
                 "A guard may have exceeded --query-budget-ms."
             )
-            (((guard, origin), callers),) = part.items()
-            for caller in callers:
+            (only_actor,) = part
+            guard, origin = only_actor
+            for caller in part[only_actor]:
                 verdicts[guard, caller].doubtful.add(origin)
         elif answer.is_outdated:
             raise PolicyOutdated
@@ -156,6 +162,7 @@ class ReaderChecks:
     def _take_answer(
         self, asked: list[Actor], answer: AdmittedReaders, verdicts: VerdictsByReader
     ) -> None:
+        """Add an answer to `verdicts`. It refers to each actor by its index in `asked`."""
         if answer.undecided:
             self.warn(f"Events wait for an audience that reads the time: {answer.obstacle}.")
             self._undecided.update(asked[number] for number in answer.undecided)
@@ -169,12 +176,17 @@ class ReaderChecks:
 
 
 def _request(part: Readers, build: int | None) -> CheckReaders:
-    actors = [
-        (actor_type, key, [*callers]) for ((actor_type, _), (key, _)), callers in part.items()
-    ]
-    events = tuple(event for (_, event), _ in part)
-    senders = tuple(sender for _, (_, sender) in part)
-    return CheckReaders(actors, build, events, senders)
+    """Make the query for one part. It takes the actors, events and senders as parallel lists."""
+    actors: list[tuple[int, bytes, list[str]]] = []
+    event_ids: list[int] = []
+    senders: list[str | None] = []
+    for (guard, origin), callers in part.items():
+        actor_type, event_id = guard
+        key, sender = origin
+        actors.append((actor_type, key, [*callers]))
+        event_ids.append(event_id)
+        senders.append(sender)
+    return CheckReaders(actors, build, tuple(event_ids), tuple(senders))
 
 
 def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:
@@ -186,8 +198,8 @@ def _parts(readers: Readers, bytes_max: int) -> Iterator[Readers]:
         key_bytes = len(key) + len((sender or "").encode()) + 2 * ITEM_BYTES
         for caller in callers:
             caller_bytes = len(caller.encode()) + ITEM_BYTES
-            has_all_actors = len(part) == ACTORS_MAX and actor not in part
-            if has_all_actors or size + key_bytes + caller_bytes > bytes_max:
+            is_one_actor_too_many = len(part) == ACTORS_MAX and actor not in part
+            if is_one_actor_too_many or size + key_bytes + caller_bytes > bytes_max:
                 yield part
                 part, size = {}, 0
             if actor not in part:

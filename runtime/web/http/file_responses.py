@@ -38,7 +38,7 @@ def _span(header: str, size: int) -> range | None:
     if match is None or not size:
         return None
     first, last = match.groups()
-    if not first:
+    if not first:  # "bytes=-N" asks for the last N bytes.
         return range(max(0, size - int(last)), size) if last else None
     if not last:
         return range(int(first), size)
@@ -59,5 +59,6 @@ def _accepts_gzip(header: str) -> bool:
     for coding in header.lower().replace(" ", "").split(","):
         name, has_weight, weight = coding.partition(";q=")
         if name == "gzip":
+            # A weight of zero, such as "0" or "0.0", declines the coding.
             return not has_weight or bool(weight.strip("0."))
     return False

@@ -80,7 +80,7 @@ class HttpApi:
         self._parts, self._link, self._replies, self._writable = parts, link, replies, writable
         self._gate, self._overload = parts.gate, parts.overload
         self._document: tuple[object, bytes] = None, b""
-        """The cached OpenAPI document, after the exposure that it describes."""
+        """The exposure (one build's messages) that was last described, and its OpenAPI document."""
 
     @cached_property
     def _time_limit(self) -> TimeLimit:
@@ -99,9 +99,11 @@ class HttpApi:
     def describe(self) -> Response:
         """The OpenAPI document."""
         exposure = self._gate.exposure
-        if self._document[0] is not exposure:
-            self._document = exposure, encode_json(openapi(exposure, self._parts.config))
-        return Response(HTTPStatus.OK, self._document[1], JSON)
+        described, document = self._document
+        if described is not exposure:
+            document = encode_json(openapi(exposure, self._parts.config))
+            self._document = exposure, document
+        return Response(HTTPStatus.OK, document, JSON)
 
     def sender(self, request: Request) -> Hashable:
         """Return a value that stands for the user before the login is checked.
@@ -176,7 +178,7 @@ class HttpApi:
             raise Problem(HTTPStatus.UNPROCESSABLE_ENTITY, "IdempotencyKeyReused", detail)
         if status != Status.OK:
             detail = replies.reason(status, outcome.body).decode(errors="replace")
-            if lacks_verdict(outcome):
+            if lacks_verdict(outcome):  # The guard could not decide yet, so this is no refusal.
                 raise busy(f"Try again later: {detail}.")
             if status not in STATUSES:
                 raise unknown_outcome(f"The cluster has no reply: {detail}.")
@@ -186,17 +188,19 @@ class HttpApi:
             problem = Problem(STATUSES[status], title, detail)
             if rejection := gate.exposure.rejection(status, outcome.body):
                 fields = gate.exposure.json_of_rejection(*rejection)
-                problem.members["rejection"] = {"name": rejection[0], "fields": fields}
+                name, _ = rejection
+                problem.members["rejection"] = {"name": name, "fields": fields}
             raise problem
         reply = outcome.message_id, outcome.version, outcome.body
         try:
             try:
                 text = gate.exposure.json_of(*reply)
             except Unreadable:
+                # A newer build may have written the reply. Let that build load, and try again.
                 await replies.check_build(index)
                 text = gate.exposure.json_of(*reply)
             return Response(HTTPStatus.OK, text, JSON)
         except Unreadable as error:
-            replies.may_skip(index, error)
+            replies.may_skip(index, error)  # This is called only to warn the operator.
             detail = "The request was executed, but the web server cannot decode the reply."
             raise Problem(HTTPStatus.BAD_GATEWAY, "Unreadable", detail) from None

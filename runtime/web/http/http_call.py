@@ -19,7 +19,13 @@ the app's build changes meanwhile:
     send      gets the gate's verdict, and sends the request
     _recall   looks for the stored reply, if a command with an idempotency key was refused
 
-`verb` is the path's first part, "ask" or "query", and `names` are its other parts.
+`verb` is the path's first part, "ask" or "query", and `names` are its other parts: ACTOR/KEY/NAME,
+or App/NAME for a function. A *route* describes the method that they name. A request is *dense* if
+it has so many values that it is decoded in a thread (load/dense_bodies.py). A *stamp* tells a
+replica by which build's rules the gate has admitted the call.
+
+Two things are called a key here. A plain `key` is an actor's. An idempotency key is the header's
+value, and its hash (`_stored_key`) is what `RunOnce` and `IdempotencyKeys` call a key.
 """
 
 from collections.abc import Awaitable, Callable, Container
@@ -178,6 +184,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return index, outcome
 
     async def _execute(self) -> Answered:
+        """Pass the gate and await the cluster's answer, or else look for a stored reply."""
         gate = self._parts.gate
         try:
             if gate.is_open and not gate.is_ready(self.needs_leader):
@@ -207,6 +214,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return route, call
 
     def _route(self) -> Route:
+        """Find the method that the path names, by its current or a former name. Raises Problem."""
         exposure, verb, names = self._parts.gate.exposure, self._verb, self._names
         actor, message = names[0], names[-1]
         if (route := exposure.routes.get((actor, message))) is None:
@@ -216,7 +224,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         if (
             route is None
             or route.message_id not in listed
-            or len(names) != 3 - route.actor.is_keyless  # ACTOR/KEY/NAME, or App/NAME
+            or len(names) != (2 if route.actor.is_keyless else 3)  # App/NAME, or ACTOR/KEY/NAME
         ):
             what = "command" if self._is_command else "query"
             detail = f"{actor} has no {what} {message}: see /openapi.json."
@@ -238,12 +246,15 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             return
         if self._is_command:
             body = self._charged_body()
-            decode, is_slow, size_bytes = self._decode_command, body.is_dense, body.size_bytes
+            decode = self._decode_command
+            needs_thread = body.is_dense
+            size_bytes = body.size_bytes
         else:
             text = self._request.query_string
-            decode, is_slow = self._decode_query, is_dense_query(text)
+            decode = self._decode_query
+            needs_thread = is_dense_query(text)
             size_bytes = len(text) + len(self._request.body)
-        if is_slow:
+        if needs_thread:
             self._decoded = await self._in_thread(partial(decode, route, call.key), size_bytes)
         else:
             self._decoded = decode(route, call.key)
@@ -259,6 +270,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return Body(text, len(text) + compressed_bytes, is_dense(text))
 
     def _charge_bytes(self, size: int) -> None:
+        """Charge a large body or answer to the caller's rate, as further requests."""
         if size >= BYTES_PER_REQUEST:
             self._parts.gate.throttle(self.client, size // BYTES_PER_REQUEST)
 
@@ -301,6 +313,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             raise bad_request(f"The request is {too_deep()}.") from None
         except (OverflowError, UnicodeError, TypeError) as error:
             raise bad_request(str(error)) from None
+        # The decoder in C takes no extreme numbers, so a body that it reads need not be searched.
         needs_search = may_be_extreme(route.message) and not is_read_by_c(route.message, body)
         if needs_search and (reason := extreme_number(message)):
             raise bad_request(reason)
@@ -313,7 +326,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
     # Sending
 
     async def look_up(self) -> None:
-        """Find out whether the key is new, if its caller had none left."""
+        """Find out whether the idempotency key is new, if the caller has no keys left."""
         if self.idempotency_key:
             account = self._guest() or self.client.principal.caller.encode()
             self._is_probe = await self._parts.keys.needs_probe(self._stored_key(), account)
@@ -329,11 +342,12 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             raise refused(permit)
         decoded = self._decoded
         assert decoded is not None
-        if decoded.fingerprint:
+        if decoded.fingerprint:  # The command has an idempotency key.
             return self._ask_once(self._once(decoded.command(), decoded.fingerprint, permit.stamp))
         return self._ask(decoded, permit.stamp)
 
     async def _ask(self, decoded: Decoded, stamp: int) -> Answered:
+        """Send a query, or a command without an idempotency key, and return its outcome."""
         calls, caller = self._parts.calls, self.client.principal.caller.encode()
         id, version = decoded.route.message_id, decoded.route.versions.current
         send = calls.user_command if self._is_command else calls.query
@@ -350,10 +364,12 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         if reply is None:
             raise too_many(TOO_MANY_KEYS, 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
-            # Before cluster version 6, a key is a session with one request.
+            # Before cluster version 6, the cluster refuses `RunOnce`. The idempotency key then
+            # serves as the id of a session with one request, which keeps that request's reply.
             plain = command.message_id, command.version, command.key, command.body, caller
             return self._answered(await parts.calls.command(*plain, session=once.key))
         index, outcome = self._answered(reply)
+        # The command's outcome is inside the reply, unless `RunOnce` itself has failed.
         return index, system_reply(RunOnce, reply) or outcome
 
     def _answered(self, response: frames.Reply | frames.Answer) -> Answered:
@@ -390,6 +406,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return digest(msgspec.json.encode(request, order="sorted"))
 
     def _once(self, command: EncodedCommand, fingerprint: bytes, stamp: int = 0) -> RunOnce:
+        """Wrap a command in the system request that runs it only once for its idempotency key."""
         limits = self._parts.config.limits
         keys_max = limits.caller_keys_max if self.client.account else limits.anonymous_keys_max
         key, guest = self._stored_key(), self._guest()
@@ -402,6 +419,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         try:
             route = self._route()
         except Problem:
+            # Without a route there is no fingerprint, so the stored reply cannot be fetched. The
+            # client can still be told that its command has run.
             if not await self._has_run():
                 return None
             return 0, Outcome(Status.ANSWER_FORGOTTEN, 0, 0, NO_LONGER_EXPOSED)
@@ -410,6 +429,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         def read_fingerprint() -> bytes:
             return self._fingerprint(route, key, fields_of_body(body.text))
 
+        # A dense body is slow to parse, so first ask whether a reply may be stored at all.
         if not body.is_dense:
             fingerprint = read_fingerprint()
         elif await keys.may_be_used(self._stored_key()):
@@ -425,9 +445,13 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return None
 
     async def _has_run(self) -> bool:
-        """Whether a command of this principal has run with the key. A lookup alone would also find
-        a session to which a guest has given that id."""
-        probe = RunOnce(self._stored_key(), digest(b""), 0, EncodedCommand("bytes", b"", 0, 0, b""))
-        reply = await self._parts.keys.recall(probe, self.client.principal.caller.encode())
+        """Return whether a command of this principal has run with the idempotency key.
+
+        Looking the key up is not enough, since that would also find a session to which a guest has
+        given the same id. So this sends an empty command with the key and a quota of 0 keys. A new
+        key is then refused with NO_KEYS_LEFT, and any other outcome shows that the key was used.
+        """
+        empty = RunOnce(self._stored_key(), digest(b""), 0, EncodedCommand("bytes", b"", 0, 0, b""))
+        reply = await self._parts.keys.recall(empty, self.client.principal.caller.encode())
         outcome = system_reply(RunOnce, reply) if reply else None
         return outcome is not None and outcome.status != NO_KEYS_LEFT

@@ -2,8 +2,8 @@
 
 Guarantees: requests are answered one at a time and in order, each in a task and a context of its own.
 That task is cancelled if the client hangs up. A client that does not read is not read either, and one
-that stalls is dropped. A server that stops answers every POST that has arrived, since a proxy cannot
-repeat one, and a browser would.
+that stalls is dropped. A server that stops answers every POST that has arrived. Without an answer,
+a proxy could not safely repeat the POST, and a browser would repeat it although it may have run.
 
 A request passes `data_received`, `_advance` (which parses it and starts its task), `_answer` and
 `_respond`. Then `_end_request` turns to the next one. A handler may instead take the connection
@@ -11,6 +11,10 @@ over, for a stream (`start_stream`) or a WebSocket (`switch_to`).
 
 Bodies above SMALL_BODY_BYTES are *large*. Those of all connections share one budget of memory,
 BODIES_BYTES_MAX, from which each connection reserves its part as the body arrives.
+
+Two periodic checks close connections. `_check_progress` drops a client that has stalled, and
+`close_if_idle` is called while the server stops. Both compare the kernel's counts of the
+connection's bytes (traffic.py) with those of the check before.
 """
 
 import asyncio
@@ -47,11 +51,13 @@ LINGER_S = 10.0
 """How long the rest of a refused request is discarded. Closing at once would reset the connection,
 and a client that is still sending would not see the response."""
 STOP_ANSWER_S, STOP_S = 5.0, 8.0
-"""How long a server that stops waits for its handlers, and until its responses have arrived."""
+"""How long a stopping server waits for its handlers, and how long it waits in all, so that the last
+responses can reach their clients."""
 STOP_IDLE_S, STOP_PROXY_IDLE_S = 0.5, 3.0
-"""How long a connection must have been idle before a stopping server closes it. A busy client is
-thus told to close by a response. The generated nginx closes its idle connections sooner, so no
-request can cross our FIN."""
+"""How long a client's and a proxy's connection must have been idle before a stopping server closes
+it. Closing could lose a request that is on its way. A busy client sends its next request within
+this time, and the response tells it to close. With the configuration that leftfold generates, nginx
+closes its idle connections first."""
 STOP_CHECK_S = 0.02
 SLOW_UPLOAD_S = 2.0
 """A large body that is still arriving after this time gives way to a later one that finds no room."""
@@ -93,7 +99,8 @@ class HttpServer:
     is_stopping: bool = field(default=False, init=False)
 
     def make_room(self, size: int, connection: HttpConnection) -> bool:
-        """Refuse slow uploads until so many more bytes fit. Returns whether they do."""
+        """Refuse the oldest slow uploads until `size` more bytes fit into BODIES_BYTES_MAX, and
+        return whether they fit. Only uploads that began before that of `connection` give way."""
         while self.bodies_bytes + size > BODIES_BYTES_MAX:
             oldest = next(iter(self.uploads), connection)
             if oldest is connection or self.loop.time() < self.uploads[oldest] + SLOW_UPLOAD_S:
@@ -107,9 +114,9 @@ class HttpServer:
         self.is_stopping = True
         began_s = self.loop.time()
         try:
-            while (
-                self.connections or self.sockets.handshakes
-            ) and self.loop.time() < began_s + STOP_S:
+            while self.connections or self.sockets.handshakes:
+                if self.loop.time() >= began_s + STOP_S:
+                    break
                 end_streams()
                 is_overdue = self.loop.time() >= began_s + STOP_ANSWER_S
                 for connection in [*self.connections]:
@@ -157,9 +164,10 @@ class HttpConnection(asyncio.Protocol):
         """Whether a request has a task and no response yet. If the connection ends then, the
         metrics count the request as abandoned."""
         self._idle_since_s = server.loop.time()
-        # What the last check has seen, unless there has been a response since.
         self._was_within_request = False
+        """Whether a check has found a request partly received, since the last response."""
         self._traffic: Traffic | None = None
+        """The counts that the last check has seen, or None if there has been a response since."""
 
     # Callbacks of the event loop.
 
@@ -248,10 +256,12 @@ class HttpConnection(asyncio.Protocol):
                 self._owes_response = True
                 context = server.context.copy()
                 self._task = server.loop.create_task(self._answer(request), context=context)
+        # Stop reading from the socket while a whole slice of input waits to be parsed.
         if reader.unread or not self._is_reading:
             self._set_reading(len(reader.unread) < SLICE_BYTES)
 
     def _reserve_arriving_body(self) -> None:
+        """Reserve room for as much of the body as has arrived, or else refuse the request."""
         if not self.reserve_body(len(self._reader.body)):
             self.refuse_upload()
         elif self._reserved_bytes:
@@ -286,11 +296,14 @@ class HttpConnection(asyncio.Protocol):
             self.transport.pause_reading()
 
     async def _answer(self, request: Request) -> None:
+        """Run the handler, and have its response written. This is the request's task."""
         try:
             response = await self._server.handler.answer(request)
         except BaseException:
-            if not (self._is_abandoned and request.method == "POST"):
-                # Proxies and browsers repeat any request other than a POST, so it needs no answer.
+            # Only a POST that a stopping server has cancelled gets a response here. Proxies and
+            # browsers safely repeat any other request once its connection is dropped.
+            is_abandoned_post = self._is_abandoned and request.method == "POST"
+            if not is_abandoned_post:
                 self.transport.abort()
                 raise
             response = unknown_outcome("The web server has stopped.").response()
@@ -415,11 +428,13 @@ class HttpConnection(asyncio.Protocol):
     def close_if_idle(self) -> None:
         """Close the connection if it has been idle for long enough, and since the last call."""
         now_s = self._server.loop.time()
-        former, self._traffic = self._traffic, traffic_of(self.transport)
+        last_traffic = self._traffic
+        self._traffic = traffic_of(self.transport)
         if self._task is not None or self._is_within_request or self._traffic.is_sending:
             self._idle_since_s = now_s
             return
-        if self._traffic != former:  # The event loop may not have caught up with the kernel.
+        # If the kernel has moved bytes, it may hold a request that the event loop has not read yet.
+        if self._traffic != last_traffic:
             return
         idle_s_max = STOP_PROXY_IDLE_S if self.is_from_proxy else STOP_IDLE_S
         if self.transport.is_closing():  # TLS waits for the peer to close too.
@@ -448,9 +463,11 @@ class HttpConnection(asyncio.Protocol):
         # Running requests and a stopping server have their own time limits.
         if self._task is not None or self._server.is_stopping:
             return
-        former, self._traffic = self._traffic, traffic_of(self.transport)
+        last_traffic = self._traffic
+        self._traffic = traffic_of(self.transport)
         if self._traffic.is_sending or self.transport.is_closing():
-            if former is not None and former.delivered_bytes == self._traffic.delivered_bytes:
+            delivered_bytes = self._traffic.delivered_bytes
+            if last_traffic is not None and last_traffic.delivered_bytes == delivered_bytes:
                 self.transport.abort()
         elif self._was_within_request:
             detail = "The request has taken too long to arrive."

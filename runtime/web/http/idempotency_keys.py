@@ -34,7 +34,8 @@ class IdempotencyKeys:
 
     calls: ClusterCalls
     _probe_at_s: OrderedDict[bytes, float] = field(factory=OrderedDict[bytes, float], init=False)
-    """When the next unknown key is passed on, for each caller without keys."""
+    """When the next unknown key is passed on, for each *account* without keys. An account is a
+    caller's name, or a digest that names a guest."""
     _batch: tuple[list[bytes], asyncio.Task[list[bool]]] | None = field(default=None, init=False)
     """The keys of the next lookup, and the task that will send it."""
 
@@ -76,12 +77,13 @@ class IdempotencyKeys:
         empty = evolve(request.command, message_id=0, body=b"")
         reply = await self.calls.system_command(evolve(request, command=empty), caller)
         outcome = system_reply(RunOnce, reply)
+        # If the empty command itself was tried, the key has expired since the lookup.
         has_expired = outcome is not None and outcome.status == Status.UNKNOWN_MESSAGE
         return None if has_expired else reply
 
-    def _postpone_probe(self, caller: bytes) -> None:
-        self._probe_at_s[caller] = asyncio.get_running_loop().time() + PROBE_S
-        self._probe_at_s.move_to_end(caller)
+    def _postpone_probe(self, account: bytes) -> None:
+        self._probe_at_s[account] = asyncio.get_running_loop().time() + PROBE_S
+        self._probe_at_s.move_to_end(account)
         if len(self._probe_at_s) > EXHAUSTED_MAX:
             self._probe_at_s.popitem(last=False)
 
@@ -105,4 +107,5 @@ class IdempotencyKeys:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_S_MAX):
                 _, answer = await self.calls.system_query(FindKeys(b"".join(keys)))
+        # Without an answer, any of the keys may have been used.
         return [True] * len(keys) if answer is None else answer.used

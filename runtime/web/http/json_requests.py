@@ -2,6 +2,11 @@
 
 A request is held to the same rules as a WebSocket frame: a field that its class lacks is an error.
 A constructor's `Rejected` passes through.
+
+`key_of` reads an actor's key from the path. A command's fields come as JSON (`body_of`,
+`message_of_body`), and a query's as the parameters of its URL (`message_of_parameters`). *Plain*
+values are the dicts, lists, strings and numbers of JSON, before they become the app's classes.
+Types are described by `msgspec.inspect`, and a type's *members* are the alternatives of its union.
 """
 
 import re
@@ -135,17 +140,22 @@ def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, s
         return _validated(msgspec.convert, simple, cls)
     plain: dict[str, Any] = {}
     forms = parameter_forms(cls)
-    current = {old: new for new, names in former_names_of(cls).items() for old in names}
-    for sent, text in parameters:
-        name = current.get(sent, sent)
+    current_names = {
+        former: name
+        for name, former_names in former_names_of(cls).items()
+        for former in former_names
+    }
+    for sent_name, text in parameters:
+        name = current_names.get(sent_name, sent_name)
         form = forms.get(name)
-        if form is None:
+        if form is None:  # The class lacks this field, which `_check_fields` reports.
             plain[name] = text
         elif form.items is None:
             plain.setdefault(name, _parsed(text, form.type))
         else:
             items = plain.setdefault(name, [])
-            items.append(_parsed(text, form.items[min(len(items), len(form.items) - 1)]))
+            item_type = form.items[min(len(items), len(form.items) - 1)]
+            items.append(_parsed(text, item_type))
     for name, form in forms.items():
         if form.is_implied:
             plain.setdefault(name, None if _is_optional(form.type) else [])
@@ -173,8 +183,8 @@ def _simple_values(cls: type, parameters: Collection[tuple[str, str]]) -> dict[s
 
 @lru_cache(maxsize=1024)
 def _field_kinds(cls: type) -> dict[str, type] | None:
-    """Return the kind of each field, or None if even a message of simple values needs more than
-    msgspec does."""
+    """Return the class of each field's description, such as `inspect.StrType`. Return None if
+    msgspec alone cannot build the message, since it needs constructors or has implied fields."""
     forms = parameter_forms(cls)
     if needs_constructors(cls) or any(form.is_implied for form in forms.values()):
         return None
@@ -185,15 +195,18 @@ def _parsed(text: str, kind: inspect.Type) -> object:
     """Read the text of one parameter as a plain value for a field of this type."""
     members = alternatives(kind)
     has_nested = any(isinstance(member, NESTED) for member in members)
-    if is_json(kind) or (has_nested and text.startswith(("[", "{")) and not _takes_text(members)):
+    # In a union such as `int | list[int]`, the first character tells JSON from a bare value.
+    looks_like_json = has_nested and text.startswith(("[", "{"))
+    if is_json(kind) or (looks_like_json and not _takes_text(members)):
         return _decoded(decode_exactly, _validated(text.encode))
     # A Literal may list values that are not text, such as 1, which the text "1" stands for. That
     # does not apply if the field takes any string.
-    for member in () if _takes_text(members) else members:
-        if isinstance(member, inspect.LiteralType) and text not in member.values:
-            for value in member.values:
-                if str(value) == text:
-                    return value
+    if not _takes_text(members):
+        for member in members:
+            if isinstance(member, inspect.LiteralType) and text not in member.values:
+                for value in member.values:
+                    if str(value) == text:
+                        return value
     return _validated(from_bare_text, text, kind)
 
 

@@ -5,6 +5,10 @@ It shows no default values, since one may come from a setting.
 `openapi` first describes all classes, and then adds a path for each command, query and event.
 msgspec writes the basic schemas, and `_Amendments` corrects them. The *exposure* lists what the app
 offers to the web. A *component* is a named schema that others refer to with `$ref`.
+
+Each class is described twice, since a request is held to stricter rules than a response
+(openapi_requests.py). A *box* is a class with the one field `value`, which wraps a plain reply or a
+field of a rejection. Clients see only the value. An `info` is msgspec's description of a type.
 """
 
 from collections import Counter
@@ -83,6 +87,7 @@ AFTER = {
 def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     """The document as plain values."""
     app = exposure.app
+    # These dicts serve as ordered sets.
     classes = dict.fromkeys(
         cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
     )
@@ -93,54 +98,76 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     requests = [route.message for route in exposure.routes.values()]
     replies = {cls for route in exposure.routes.values() for cls in route.replies}
     responses = (classes.keys() - requests) | replies | emitted.keys()
-    # Each class is described twice: `sent` and `strict` are the schemas and components for
-    # requests, and `schemas` and `lenient` those for responses (openapi_requests.py).
+
     with plain_defaults(list(classes)):
-        sent, strict = _schema_components(list(classes), is_request=True)
-        schemas, lenient = _schema_components(list(classes), is_request=False)
+        request_schemas, request_components = _schema_components(list(classes), is_request=True)
+        response_schemas, response_components = _schema_components(list(classes), is_request=False)
     components = merge_components(
-        [sent[cls] for cls in requests], strict, [schemas[cls] for cls in responses], lenient
+        [request_schemas[cls] for cls in requests],
+        request_components,
+        [response_schemas[cls] for cls in responses],
+        response_components,
     )
-    # A boxed class only wraps a plain value, and clients see that value.
     for cls in filter(is_boxed, classes):
-        schemas[cls] = components.pop(name_of(schemas[cls]))["properties"]["value"]
-    problem = "leftfold.Problem" if "Problem" in components else "Problem"
-    failures = _problems(FAILURES, problem)
-    paths: dict[str, Any] = {}
-    uses = Counter(name for _, name in exposure.routes)
-    for (actor, name), route in exposure.routes.items():
-        operation = _operation(route, name if uses[name] == 1 else f"{actor}_{name}", schemas)
-        operation["responses"] |= failures
-        path = f"{actor}/{name}" if route.actor.is_keyless else f"{actor}/{{key}}/{name}"
-        if route.message_id in exposure.queries:
-            operation["parameters"] += _parameters(route.message, sent, strict)
-            paths[f"/query/{path}"] = {"get": operation}
-        else:
-            operation["parameters"].append(_header("Idempotency-Key"))
-            operation["requestBody"] = {"content": _json(sent[route.message])}
-            if _resolved(sent[route.message], strict).get("required"):
-                operation["requestBody"] |= {"required": True}
-            operation["responses"] |= _problems(COMMAND_FAILURES, problem)
-            paths[f"/ask/{path}"] = {"post": operation}
-    for (actor, name), (actor_type, id) in exposure.events.items():
-        if app.actor_types[actor_type].needs_receivers(app.messages[id]):
-            continue  # Every class could send it with `to=`, which would only clutter the document.
-        events = app.actor_types[actor_type], name, schemas[app.messages[id]]
-        for path, by_key in ((f"{actor}/{{key}}/{name}", True), (f"{actor}/{name}", False)):
-            operation = _events(*events, by_key=by_key)
-            operation["responses"] |= failures
-            paths[f"/events/{path}"] = {"get": operation}
+        box_schema = components.pop(name_of(response_schemas[cls]))
+        response_schemas[cls] = box_schema["properties"]["value"]
+
+    # The schema of errors gives way if the app has a class with the same name.
+    problem_name = "leftfold.Problem" if "Problem" in components else "Problem"
+    paths = _paths(exposure, request_schemas, request_components, response_schemas, problem_name)
     document: dict[str, Any] = {
         "openapi": VERSION,
         "info": {"title": app.name, "version": app.build or "1"},
         "servers": [{"url": "."}],
         "paths": paths,
-        "components": {"schemas": components | {problem: _problem(boxes, schemas)}},
+        "components": {"schemas": components | {problem_name: _problem(boxes, response_schemas)}},
     }
     if config.has_tokens or config.caller_of:
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
         document["security"] = [{"token": []}]
     return document
+
+
+def _paths(
+    exposure: Exposure,
+    request_schemas: dict[type, Any],
+    request_components: dict[str, Any],
+    response_schemas: dict[type, Any],
+    problem_name: str,
+) -> dict[str, Any]:
+    """Describe the path of each command and query, and two paths for each event: one for a single
+    actor's events, and one for those of all actors. `problem_name` is the component for errors."""
+    app = exposure.app
+    failures = _problems(FAILURES, problem_name)
+    paths: dict[str, Any] = {}
+    name_counts = Counter(name for _, name in exposure.routes)
+    for (actor, name), route in exposure.routes.items():
+        operation_id = name if name_counts[name] == 1 else f"{actor}_{name}"
+        operation = _operation(route, operation_id, response_schemas)
+        operation["responses"] |= failures
+        path = f"{actor}/{name}" if route.actor.is_keyless else f"{actor}/{{key}}/{name}"
+        if route.message_id in exposure.queries:
+            operation["parameters"] += _parameters(
+                route.message, request_schemas, request_components
+            )
+            paths[f"/query/{path}"] = {"get": operation}
+        else:
+            body_schema = request_schemas[route.message]
+            operation["parameters"].append(_header("Idempotency-Key"))
+            operation["requestBody"] = {"content": _json(body_schema)}
+            if _resolved(body_schema, request_components).get("required"):
+                operation["requestBody"] |= {"required": True}
+            operation["responses"] |= _problems(COMMAND_FAILURES, problem_name)
+            paths[f"/ask/{path}"] = {"post": operation}
+    for (actor, name), (actor_type, id) in exposure.events.items():
+        emitter, event = app.actor_types[actor_type], app.messages[id]
+        if emitter.needs_receivers(event):
+            continue  # Every class could send it with `to=`, which would only clutter the document.
+        for path, by_key in ((f"{actor}/{{key}}/{name}", True), (f"{actor}/{name}", False)):
+            operation = _events(emitter, name, response_schemas[event], by_key=by_key)
+            operation["responses"] |= failures
+            paths[f"/events/{path}"] = {"get": operation}
+    return paths
 
 
 def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dict[str, Any]:
@@ -149,15 +176,10 @@ def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dic
     def record(properties: dict[str, Any]) -> dict[str, Any]:
         return {"type": "object", "properties": properties, "required": [*properties]}
 
-    rejections = [
-        record(
-            {
-                "name": {"const": name},
-                "fields": record({f: schemas[box] for f, box in fields.items()}),
-            }
-        )
-        for name, fields in boxes.items()
-    ]
+    rejections: list[dict[str, Any]] = []
+    for name, field_boxes in boxes.items():
+        fields = {field: schemas[box] for field, box in field_boxes.items()}
+        rejections.append(record({"name": {"const": name}, "fields": record(fields)}))
     extra = {"rejection": {"anyOf": rejections}} if rejections else {}
     return PROBLEM | {"properties": PROBLEM["properties"] | extra}
 
@@ -187,6 +209,7 @@ def _parameters(
 
 
 def _resolved(schema: dict[str, Any], components: dict[str, Any]) -> dict[str, Any]:
+    """Return the component that a schema refers to, or else the schema itself."""
     return components[name_of(schema)] if "$ref" in schema else schema
 
 
@@ -197,10 +220,11 @@ def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[s
         "are no longer retained.",
         "content": {"text/event-stream": {"schema": data}},
     }
+    key_parameters = [_key(actor)] if by_key else []
     return {
         "operationId": f"{'on' if by_key else 'onAny'}{actor.cls.__name__}{name}",
         "summary": f"{name} of {'one' if by_key else 'every'} {actor.cls.__name__}",
-        "parameters": [_key(actor)] * by_key + [_header("Last-Event-ID"), AFTER],
+        "parameters": [*key_parameters, _header("Last-Event-ID"), AFTER],
         "responses": {"200": stream},
     }
 
@@ -232,57 +256,59 @@ def _schema_components(
 ) -> tuple[dict[type, Any], dict[str, Any]]:
     """msgspec's schemas of these classes, and of the members of the unions in them.
 
-    Return the schema of each class, and the components. msgspec calls `union_schema` for each type
+    Return the schema of each class, and the components. msgspec calls `custom_schema` for each type
     that it does not know. That hook may need the schema of a further class, which `schema_of` then
     adds to `listed`. So msgspec runs repeatedly, until a pass adds and changes nothing.
     """
     listed = list(classes)
-    references: tuple[Any, ...] = ()
+    schemas: tuple[Any, ...] = ()  # The last pass's schema of each type in `listed`.
 
     def schema_of(hint: Any) -> dict[str, Any]:
+        """Return a copy of a type's schema from the last pass, or {} if that pass lacked it."""
         if hint not in listed:
             listed.append(hint)
-        return deepcopy(dict(zip(listed, references, strict=False)).get(hint, {}))
+        known = dict(zip(listed, schemas, strict=False))
+        return deepcopy(known.get(hint, {}))
 
-    def union_schema(union: type) -> dict[str, Any]:
-        if union is ZoneInfo:
+    def custom_schema(custom: type) -> dict[str, Any]:
+        """Describe a time zone, or one of the classes by which leftfold's codec represents a
+        collection, an enum, a secret, a URL or a union of classes."""
+        if custom is ZoneInfo:
             return {"type": "string", "examples": ["Europe/Berlin"]}
-        if issubclass(union, Collection):
-            return schema_of(union.plain) or {"not": {}}  # Until the next pass.
-        if issubclass(union, ModelText) and issubclass(union.cls, Enum):
-            values = [member.value for member in union.cls]
-            return {"enum": msgspec.to_builtins([*values, None] if takes_none(union) else values)}
-        if issubclass(union, ModelText):
-            is_secret = isinstance(union.info, SecretType)
+        if issubclass(custom, Collection):
+            # The schema that matches nothing is only a placeholder until the next pass.
+            return schema_of(custom.plain) or {"not": {}}
+        if issubclass(custom, ModelText) and issubclass(custom.cls, Enum):
+            values = [member.value for member in custom.cls]
+            return {"enum": msgspec.to_builtins([*values, None] if takes_none(custom) else values)}
+        if issubclass(custom, ModelText):
+            is_secret = isinstance(custom.info, SecretType)
             return {"type": "string", "format": "password" if is_secret else "uri"}
-        assert issubclass(union, TaggedUnion)
-        tags = {cls: tag for tag, cls in union.classes.items()}
+        assert issubclass(custom, TaggedUnion)
+        # The field TAG says which class a value has. A request may leave that choice to pydantic.
+        tags = {cls: tag for tag, cls in custom.classes.items()}
         is_chosen_by_pydantic = all(map(is_pydantic, tags))
-        return {
-            "anyOf": [
-                {
-                    **schema_of(member),
-                    "properties": {TAG: {"const": tags[member]}},
-                    "required": [] if is_request and is_chosen_by_pydantic else [TAG],
-                }
-                if member in tags
-                else schema_of(member)
-                for member in union.alternatives
-            ]
-        }
+        options: list[dict[str, Any]] = []
+        for member in custom.alternatives:
+            option = schema_of(member)
+            if member in tags:
+                option["properties"] = {TAG: {"const": tags[member]}}
+                option["required"] = [] if is_request and is_chosen_by_pydantic else [TAG]
+            options.append(option)
+        return {"anyOf": options}
 
     # A pass may find more members, and refers to their schemas from the pass before.
     while True:
-        before = references
-        references, components = msgspec.json.schema_components(
-            tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
+        previous_schemas = schemas
+        schemas, components = msgspec.json.schema_components(
+            tuple(listed), schema_hook=custom_schema, ref_template="#/components/schemas/{name}"
         )
         amendments = _Amendments(components, schema_of, is_request)
-        for cls, reference in zip(listed[: len(references)], references, strict=True):
-            amendments.add(inspect.type_info(cls), reference)
-        if references == before and len(references) == len(listed):
+        for cls, schema in zip(listed[: len(schemas)], schemas, strict=True):
+            amendments.add(inspect.type_info(cls), schema)
+        if schemas == previous_schemas and len(schemas) == len(listed):
             describe_numbers(components, amendments.unbounded, is_request=is_request)
-            return dict(zip(classes, references, strict=False)), components
+            return dict(zip(classes, schemas, strict=False)), components
 
 
 def _add_computed_fields(cls: Any, schema: dict[str, Any]) -> None:
@@ -294,8 +320,9 @@ def _add_computed_fields(cls: Any, schema: dict[str, Any]) -> None:
     if "$ref" in described:
         described = described["$defs"][name_of(described)]
     for name in (field.alias or name for name, field in fields.items()):
-        own = described["properties"].get(name, {})
-        schema["properties"][name] = {"readOnly": True} if "$ref" in repr(own) else own
+        field_schema = described["properties"].get(name, {})
+        holds_class = "$ref" in repr(field_schema)
+        schema["properties"][name] = {"readOnly": True} if holds_class else field_schema
         if name in described.get("required", ()):
             schema["required"] = [*schema.get("required", ()), name]
 
@@ -327,14 +354,16 @@ class _Amendments:
         )
         for member in alternatives(info):
             if isinstance(member, inspect.EnumType) and issubclass(member.cls, Flag):
+                # Flags can be combined, so any integer takes the place of the listed members.
                 for option in options:
                     if option.get("title") == member.cls.__name__ and option.pop("enum", None):
                         option["type"] = "integer"
             elif isinstance(member, inspect.CollectionType):
                 self.add(member.item_type, array.get("items", {}))
             elif isinstance(member, inspect.TupleType):
-                for item in zip(member.item_types, array.get("prefixItems", ()), strict=False):
-                    self.add(*item)
+                item_schemas = array.get("prefixItems", ())
+                for item_type, item_schema in zip(member.item_types, item_schemas, strict=False):
+                    self.add(item_type, item_schema)
                 if isinstance(member, NamedTupleType):
                     self._note_unbounded(member, array.get("prefixItems", []))
             elif isinstance(member, inspect.DictType | inspect.DataclassType):
@@ -352,12 +381,13 @@ class _Amendments:
                 self.unbounded.append(schema)
 
     def _use_aliases(self, model: type, schema: dict[str, Any]) -> None:
+        """Rename a pydantic model's fields to their aliases, and drop its hidden field GIVEN."""
         aliases = reply_aliases(model)
         if self.is_request:
             aliases = {name: choices[0] for name, choices in request_aliases(model).items()}
         fields = schema["properties"].items()
         schema["properties"] = {
-            aliases.get(name, name): one for name, one in fields if name != GIVEN
+            aliases.get(name, name): described for name, described in fields if name != GIVEN
         }
         schema["required"] = [aliases.get(name, name) for name in schema.get("required", ())]
 
@@ -384,14 +414,15 @@ class _Amendments:
             else:
                 _add_computed_fields(cls, schema)
             return
-        values = schema.get("additionalProperties", {})
-        self.add(info.value_type, values)
-        names = {"type": "string"}
+        value_schema = schema.get("additionalProperties", {})
+        self.add(info.value_type, value_schema)
+        key_schema = {"type": "string"}
         if isinstance(alternatives(info.key_type)[0], inspect.StrType):
-            add_constraints(names, members(info.key_type))
-        if len(names) > 1:
-            schema["propertyNames"] = schema.get("propertyNames", {}) | names
+            add_constraints(key_schema, members(info.key_type))
+        has_key_constraints = len(key_schema) > 1
+        if has_key_constraints:
+            schema["propertyNames"] = schema.get("propertyNames", {}) | key_schema
         if may_be_pairs(info):
-            items = [self.schema_of(hint_of(info.key_type)), values]
+            items = [self.schema_of(hint_of(info.key_type)), value_schema]
             pair = {"type": "array", "prefixItems": items, "minItems": 2, "maxItems": 2}
             schema |= {"type": ["object", "array"], "items": pair}

@@ -87,7 +87,9 @@ def add_constraints(schema: dict[str, Any], members: list[Member]) -> None:
     of the types inside it."""
     for info, constraints in members:
         for test in (test for each in constraints for test in each.tests):
-            if not _add_keyword(schema, info, test) and test != ("allow_inf_nan", True):
+            has_keyword = _add_keyword(schema, info, test)
+            # `allow_inf_nan=True` demands nothing, so there is nothing to put into words.
+            if not has_keyword and test != ("allow_inf_nan", True):
                 demands = [*schema.get("x-constraints", ()), f"must {test.demand()}"]
                 schema["x-constraints"] = [*dict.fromkeys(demands)]
 
@@ -97,16 +99,18 @@ def _add_keyword(schema: dict[str, Any], info: inspect.Type, test: Constraint) -
     if test.name == "pattern" and getattr(test.bound, "flags", re.UNICODE) != re.UNICODE:
         return False  # JSON Schema has no flags.
     bound: Any = getattr(test.bound, "pattern", test.bound)
-    if type(bound) not in (int, str) and not (type(bound) is float and math.isfinite(bound)):
+    fits_json = type(bound) in (int, str) or (type(bound) is float and math.isfinite(bound))
+    if not fits_json:
         return False
-    for kind, name, keywords in KEYWORDS:
+    for kind, json_type, keywords in KEYWORDS:
         if not isinstance(info, kind) or test.name not in keywords:
             continue
         keyword = keywords[test.name]
         for option in schema.get("anyOf", [schema]):
-            if option.get("type") != name:
+            if option.get("type") != json_type:
                 continue
             if test.name not in STRICTER:
+                # Two patterns or divisors cannot be merged, so only the first gets the keyword.
                 return option.setdefault(keyword, bound) == bound
             option[keyword] = STRICTER[test.name](option.get(keyword, bound), bound)
             return True

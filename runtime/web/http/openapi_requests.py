@@ -66,8 +66,12 @@ def merge_components(
     responses: list[Schema],
     lenient: dict[str, Schema],
 ) -> dict[str, Schema]:
-    """The document's components, given each class as a request and as a response would have it.
-    Amends the references from requests to the classes that responses have too."""
+    """Return the document's components, which are its named schemas.
+
+    `requests` and `responses` are the schemas of the messages. They refer to the components in
+    `strict` and in `lenient`, each of which describes every class. Where a request refers to a
+    class that responses have too, the reference is amended to demand the stricter schema as well.
+    """
     in_responses = set(map(name_of, _references(responses, lenient)))
     components = dict(lenient)
     for reference in _references(requests, strict):

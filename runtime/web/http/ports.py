@@ -37,7 +37,8 @@ PAUSE_S = 0.1
 LAST_ARRIVALS_S = 0.02
 """How long a server that stops waits for the TCP handshakes that are under way."""
 BACKLOG_LENGTH = Struct("24xI")
-"""tcpi_unacked, in the kernel's struct tcp_info of a listening socket."""
+"""The field tcpi_unacked of the kernel's struct tcp_info. For a listening socket, it holds the
+number of connections that wait to be accepted."""
 
 
 @asynccontextmanager
@@ -182,7 +183,8 @@ class Listener:
             assert handshake is not None
             self.sockets.add(handshake, handshake.cancel)
             handshake.add_done_callback(self.sockets.remove)
-        # The loop's limit on closing TLS would cut off a slow download. The protocol drops one that stalls.
+        # The loop's time limit on closing TLS would cut off a slow download, so it is lifted.
+        # `HttpConnection` itself drops a client that stalls.
         closing_s_max = None if self.tls is None else math.inf
         # If the client has left, or speaks no TLS, the loop closes the socket.
         with suppress(OSError):

@@ -7,6 +7,10 @@
     everything else           the application's files
 
 Pages of the origins that the operator names get CORS headers, with credentials.
+
+`answer` is the entry point, and `_route` chooses by the path. A *newcomer* is a WebSocket or a
+stream of server-sent events that has not been admitted yet, and so does not count toward the limit
+on connections. `_make_room` keeps the newcomers within what is left of that limit.
 """
 
 import asyncio
@@ -45,7 +49,9 @@ SCRIPTS = frozenset(f"/{file.name}" for file in script.FOLDER.glob("leftfold*.js
 READING = ("GET", "HEAD")
 FILE_METHODS = (*READING, "OPTIONS")
 API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
+"""The HTTP methods that each *verb* of the API takes. The verb is a path's first segment."""
 CALLS = ("POST", "ask"), ("GET", "query")
+"""The method and the verb of a command, and of a query."""
 PREFLIGHT_S = 600
 OTHER_ORIGIN = "Requests from other origins are not allowed: start the web server with --origin."
 UNTRUSTED_PROXY = (
@@ -99,7 +105,10 @@ class Routes:
             return None
         _, verb, *names = self._path_of(request).split("/")
         is_call = (request.method, verb) in CALLS and self._names_actor(names)
-        return OVERLOADED if is_call and not overload.let_in(self._api.sender(request)) else None
+        if not is_call:
+            return None
+        is_let_in = overload.let_in(self._api.sender(request))
+        return None if is_let_in else OVERLOADED
 
     def common_headers(self, request: Request) -> bytes:
         """The security and CORS headers, which errors need too."""
@@ -148,15 +157,15 @@ class Routes:
         if request.path == self._prefix:
             return _redirect_to_directory(request)
         path = self._path_of(request)
-        _, first, *names = path.split("/")
+        _, verb, *names = path.split("/")
         if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
             return self._preflight(request)
         # A file of the application may have a path such as /events/2026/index.html.
-        is_api = first in API_METHODS and bool(names)
-        if is_api and (
+        may_be_api = verb in API_METHODS and bool(names)
+        if may_be_api and (
             request.method == "POST" or self._names_actor(names) or self._is_on_api_port(request)
         ):
-            return await self._call_api(request, first, names)
+            return await self._call_api(request, verb, names)
         if self._is_on_api_port(request) and path not in ("/healthz", "/openapi.json"):
             raise Problem(HTTPStatus.NOT_FOUND, "Not Found", "This port serves only the HTTP API.")
         _check_method(request, FILE_METHODS)
@@ -170,8 +179,8 @@ class Routes:
             self._check_embedding(request)
             await self._api.check_user(request)
         page = await self._page(request, path)
-        if page.status == HTTPStatus.NOT_FOUND and is_api:
-            return await self._call_api(request, first, names)
+        if page.status == HTTPStatus.NOT_FOUND and may_be_api:
+            return await self._call_api(request, verb, names)
         if page.status == HTTPStatus.NOT_FOUND and path == "/openapi.json":
             return self._api.describe()
         if page.status == HTTPStatus.NOT_FOUND and path == "/favicon.ico":
@@ -261,7 +270,8 @@ class Routes:
                 self._newcomers[login] = partial(login.reschedule, 0)
                 try:
                     permitted = await self._streams.admit(request, names)
-                    # The timeout takes effect only in the next loop iteration.
+                    # `_make_room` may have just evicted this login, although the timeout takes
+                    # effect only in the next loop iteration.
                     return permitted if login in self._newcomers else None
                 finally:
                     self._forget_newcomer(login)
@@ -271,10 +281,10 @@ class Routes:
         """Make room for another WebSocket or stream, and return whether there is any. Connections
         that have not logged in yet give way, or silent and slow ones could occupy the reserve for
         users."""
-        free_places = self._gate.free_connections
-        if free_places <= 0:
+        free_count = self._gate.free_connections
+        if free_count <= 0:
             return False
-        while len(self._newcomers) >= free_places:
+        while len(self._newcomers) >= free_count:
             _, refuse_oldest = self._newcomers.popitem(last=False)
             refuse_oldest()
         return True

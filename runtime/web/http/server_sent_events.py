@@ -4,6 +4,11 @@ retained.
 Guarantees: a client gets each event once and in order, or is told of the gap. A stream ends with its
 login, and with the policy that admitted it. An EventSource keeps reconnecting unless it is refused for
 good.
+
+`admit` takes a request through the gate (access/gate.py), and `serve` then writes the events that a
+cursor reads from the web server's retained ones (events/event_stream.py). Each event has an id,
+`CLUSTER:INDEX.ORDINAL.NUMBER`, which gives its position in the log. A browser's EventSource sends
+the last id when it reconnects, and the stream resumes there.
 """
 
 import asyncio
@@ -185,7 +190,8 @@ class ServerSentEvents:
                 arrived.clear()
                 if cursor.skip_gap():
                     text += self._id(cursor.position) + GAP
-                text += self._texts(cursor.read(RUN_BYTES_MAX)[0])
+                event_frames, _ = cursor.read(RUN_BYTES_MAX)
+                text += self._texts(event_frames)
                 if wakeup.is_progress_due and (position := cursor.new_position()):
                     text += self._id(position) + b"\n"
                 wakeup.is_progress_due = False
@@ -209,9 +215,10 @@ class ServerSentEvents:
         nothing in another one."""
         return b"id: %s:%d.%d.%d\n" % (self.link.cluster[:8].encode(), *position)
 
-    def _texts(self, run: bytes) -> bytes:
+    def _texts(self, event_frames: bytes) -> bytes:
+        """Turn frames into server-sent events. One that cannot be decoded becomes a gap."""
         exposure, chunks = self.gate.exposure, list[bytes]()
-        for event in frames.Decoder().receive(run):
+        for event in frames.Decoder().receive(event_frames):
             assert isinstance(event, frames.EventFrame)
             key = exposure.app.decode_key(event.actor_type, event.key)
             try:
@@ -239,7 +246,8 @@ def refusal_of_stream(request: Request, problem: Problem) -> Response:
         return problem.response()
     # No blank line follows this comment, since that would make some clients forget their last id.
     text = b": %s\n" % problem.response().body
-    # The client takes itself for subscribed, but would resume from a later point.
+    # After a 200, the client believes that it is subscribed. Without an id, it would reconnect from
+    # "now" and silently miss the events in between. With UNKNOWN_ID, it is told of that gap.
     if not _last_id(request):
         text += UNKNOWN_ID
     return Response(HTTPStatus.OK, text, EVENT_STREAM, problem.headers)
@@ -260,11 +268,15 @@ def _resumption(last_id: str, cluster: str) -> tuple[Position | None, bool]:
         index, ordinal, number = map(int, numbers.split("."))
     except ValueError:
         return None, bool(last_id)
-    # An id is `CLUSTER:INDEX.ORDINAL.NUMBER`. `shared` is how far this cluster's log is known to
-    # equal the log that the id comes from, as after a restore, or 0.
-    shared = index if prefix == cluster[:8] else 0
-    if prefix != cluster[:8] and re.fullmatch("[0-9a-f]{8}", prefix):
-        shared = last_shared_index(bytes.fromhex(cluster), bytes.fromhex(prefix))
-    if index > shared:
-        return (shared, frames.END_OF_INDEX, frames.END_OF_INDEX) if shared else BEFORE_ALL, True
+    # Find the index up to which this cluster's log is known to equal the log of the id's cluster.
+    if prefix == cluster[:8]:
+        shared_index = index
+    elif re.fullmatch("[0-9a-f]{8}", prefix):  # This cluster may have been restored from that one.
+        shared_index = last_shared_index(bytes.fromhex(cluster), bytes.fromhex(prefix))
+    else:
+        shared_index = 0
+    if index > shared_index:
+        if not shared_index:
+            return BEFORE_ALL, True
+        return (shared_index, frames.END_OF_INDEX, frames.END_OF_INDEX), True
     return (index, ordinal, number), False

@@ -100,8 +100,8 @@ class StaticFiles:
     def _page(self, file: Path) -> Page:
         status = file.stat()
         stamp = status.st_ino, status.st_size, status.st_ctime_ns
-        known, page = self._cache.get(file, (None, None))
-        if page is not None and known == stamp:
+        cached_stamp, page = self._cache.get(file, (None, None))
+        if page is not None and cached_stamp == stamp:
             return page
         body = file.read_bytes()
         kind = TYPES.get(file.suffix) or mimetypes.guess_type(file.name)[0]
@@ -122,9 +122,10 @@ class StaticFiles:
     def _keep(self, file: Path, stamp: tuple[int, int, int], page: Page) -> None:
         with self._lock:
             if file in self._cache:
-                self._cached_bytes -= self._cache.pop(file)[1].size
+                _, replaced = self._cache.pop(file)
+                self._cached_bytes -= replaced.size
             self._cache[file] = stamp, page
             self._cached_bytes += page.size
             while self._cached_bytes > CACHE_BYTES_MAX:
-                # Evict the oldest item, which is (file, (stamp, page)).
-                self._cached_bytes -= self._cache.popitem(last=False)[1][1].size
+                _, (_, oldest) = self._cache.popitem(last=False)
+                self._cached_bytes -= oldest.size

@@ -2,6 +2,9 @@
 
 Guarantees: a page that reads slowly skips to the newest answer. A patch refers to the answer that the
 page was sent last on this connection, and goes only to a live query that has asked for patches.
+
+A *live query* is one whose answer a page is sent again whenever it changes. A *patch* describes an
+answer by how it differs from an earlier one (patches.py).
 """
 
 from collections import deque
@@ -40,9 +43,11 @@ class LiveAnswers:
     patches: RecentPatches
     _unsent: dict[int, tuple[int, Outcome] | bytes] = field(factory=dict, init=False)
     _bases: dict[int, int] = field(factory=dict[int, int], init=False)
-    """Maps each query that takes patches to the query whose last answer the next patch changes."""
+    """The *base* of each query that takes patches: the query to whose last answer its next patch
+    refers. That is a similar query for the first answer, and afterwards the query itself."""
     _sent: dict[int, bytes] = field(factory=dict[int, bytes], init=False)
-    """The last body of each. All pages that have the same query share it."""
+    """The last body that was sent for each query that takes patches, if it was large enough to
+    patch. All pages that have the same query share one bytes object."""
 
     def __bool__(self) -> bool:
         return bool(self._unsent)
@@ -67,8 +72,9 @@ class LiveAnswers:
         return b"".join([self._frame(number, answer) for number, answer in unsent.items()])
 
     def _frame(self, number: int, answer: tuple[int, Outcome] | bytes) -> bytes:
+        """Return the frame for an answer, as a patch if that pays, and remember what was sent."""
         base = self._bases.get(number)
-        old = None if base is None else self._sent.get(base)
+        base_body = None if base is None else self._sent.get(base)
         self._sent.pop(number, None)
         if base is not None:
             self._bases[number] = number
@@ -78,6 +84,6 @@ class LiveAnswers:
         body, described = outcome.body, (Status.OK, outcome.message_id, outcome.version)
         if base is not None and len(body) >= PATCHED_BYTES_MIN:
             self._sent[number] = body
-            if old is not None and (patch := self.patches.between(old, body)):
+            if base_body is not None and (patch := self.patches.between(base_body, body)):
                 return reply_frame(PATCHED, number, (index, base), *described, patch)
         return reply_frame(LIVE, number, (index, 0), *described, body)

@@ -19,37 +19,49 @@ NEAR_BYTES = 2_048
 """A search first looks this far beyond the end of the last match."""
 SEARCHES_MAX = 2_000
 SCANS_MAX = 16
-"""How many times the old answer's length all searches that are not near may cover together."""
+"""The budget for searching the whole old answer, after a nearby search has failed. All such
+searches together may cover this many times the answer's length."""
 
 
 def patch_between(old: bytes, new: bytes) -> bytes | None:
-    """The patch; None if it saves too little."""
+    """Return the patch that turns `old` into `new`, or None if it saves too little.
+
+    The last step copies the tail that both have in common. Before that tail, the loop takes an
+    *anchor* of ANCHOR_BYTES from `new`, and looks for it in `old`. Each match becomes one step.
+    """
     steps: list[bytes] = []
     search = _Search(old, SCANS_MAX * len(old))
-    tail = _common_length(old, len(old), new, len(new), -min(len(old), len(new)))
-    end = len(new) - tail
-    # `new[done:at]` is to be added, and `old[expected:]` probably follows.
-    done = at = expected = 0
+    tail_length = _common_length(old, len(old), new, len(new), -min(len(old), len(new)))
+    new_end = len(new) - tail_length
+    # The steps so far produce `new[:done]`. No match was found for `new[done:new_at]`, so the next
+    # step adds those bytes. The next match is probably at `old[expected:]`.
+    done = new_at = expected = 0
     for _ in range(SEARCHES_MAX):
-        if at + ANCHOR_BYTES > end:
+        if new_at + ANCHOR_BYTES > new_end:
             break
-        start = search.find(new[at : at + ANCHOR_BYTES], expected)
-        if start < 0:
-            at += max(ANCHOR_BYTES // 2, (at - done) // 2)
+        old_at = search.find(new[new_at : new_at + ANCHOR_BYTES], expected)
+        if old_at < 0:
+            # The longer nothing has matched, the further ahead the next anchor is taken.
+            new_at += max(ANCHOR_BYTES // 2, (new_at - done) // 2)
             continue
         # The old answer has this anchor too. Extend the match in both directions.
-        before = _common_length(old, start, new, at, -min(start, at - done))
-        length = before + _common_length(old, start, new, at, min(len(old) - start, end - at))
-        at, start = at - before, start - before
-        steps += STEP.pack(at - done, start, length), new[done:at]
-        done = at = at + length
-        expected = start + length
-    steps += STEP.pack(end - done, len(old) - tail, tail), new[done:end]
+        backward = _common_length(old, old_at, new, new_at, -min(old_at, new_at - done))
+        forward = _common_length(old, old_at, new, new_at, min(len(old) - old_at, new_end - new_at))
+        length = backward + forward
+        new_at -= backward
+        old_at -= backward
+        steps += STEP.pack(new_at - done, old_at, length), new[done:new_at]
+        new_at += length
+        done = new_at
+        expected = old_at + length
+    steps += STEP.pack(new_end - done, len(old) - tail_length, tail_length), new[done:new_end]
     return b"".join(steps) if sum(map(len, steps)) < len(new) * 3 // 4 else None
 
 
 @define
 class _Search:
+    """A search in the old answer, with a budget of bytes for scanning it from its start."""
+
     old: bytes
     bytes_left: int
 
@@ -57,16 +69,20 @@ class _Search:
         """Where the old answer has these bytes, preferably just after `expected`; else -1."""
         old = self.old
         start = old.find(anchor, expected, expected + NEAR_BYTES)
-        if start < 0 < self.bytes_left:
+        if start < 0 and self.bytes_left > 0:
             start = old.find(anchor)
             self.bytes_left -= len(old) if start < 0 else start
         return start
 
 
 def _common_length(old: bytes, old_at: int, new: bytes, new_at: int, limit: int) -> int:
-    """How many bytes are equal from these positions on, or before them if `limit` is negative."""
+    """Count the equal bytes from these positions on, or before them if `limit` is negative. The
+    count is at most `abs(limit)`."""
     # Compare blocks that double in size until one differs, and then blocks that halve.
-    view, length, step, is_growing = memoryview(new), 0, ANCHOR_BYTES, True
+    view = memoryview(new)
+    length = 0
+    step = ANCHOR_BYTES
+    is_growing = True
     while step := min(step, abs(limit) - length):
         offset = length if limit > 0 else -length - step
         if old.startswith(view[new_at + offset : new_at + offset + step], old_at + offset):

@@ -76,6 +76,7 @@ def _count_values(body: bytes) -> int:
     """Count the values in JSON text. Each follows a comma, or is the first in its array or
     object."""
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    # Every remaining quote begins or ends a string, so every other piece lies outside of strings.
     outside_strings = b'"'.join(unescaped.split(b'"')[::2])
     count = outside_strings.count
     return count(b",") + count(b"[") + count(b"{") - count(b"[]") - count(b"{}")
@@ -107,7 +108,8 @@ class DenseBodies:
             self.http_count -= 1
 
     async def read(self, work: Callable[[], T], caller: str) -> T:
-        """The result of a function that changes no state of the server."""
+        """Run `work` in the thread when it is this caller's turn, and return its result. `work`
+        must change no state of the server."""
         loop = asyncio.get_running_loop()
         await self._room.wait_for_turn(caller, loop.time())
         reading = loop.run_in_executor(None, _with_quick_switches, work)

@@ -9,9 +9,9 @@ long as it takes, and is told that it is behind. An HTTP request that would wait
 but only if the overload is *sustained*: the leader keeps working, and requests still arrive at least as fast
 as they end. So a single burst, and the backlog of a single pause, are served in full.
 
-A wait for timers is such a pause, but it may outlast an HTTP request's time. HTTP requests then all
-wait at the leader, and are recalled just before their time is up, so that they are known not to
-have run.
+The leader also makes requests wait while it works off a backlog of timers. That *wait for timers*
+counts as a pause, but it may outlast an HTTP request's time limit. HTTP requests then all wait at
+the leader, and are recalled just before their time is up, so that they are known not to have run.
 
 Turning many requests away can *saturate* the web server itself, so that its event loop lags. It
 then keeps more requests in flight, since the leader would otherwise run out of work. It also lets
@@ -24,6 +24,10 @@ Two clocks drive this, and both run only during an overload. A *tick*, every TIC
 limits. A *period*, of PERIOD_S, compares arrivals with ends, to decide whether the overload is
 sustained. Two bounds apply to the HTTP requests in flight: the *limit* follows the leader's pace,
 and the *ceiling* the web server's own.
+
+An overload begins in `take`, with a notice, or in `swamped`. It ends in `_tick`. An HTTP request
+passes `let_in` before its login and `turns_away` after it, and then `wait_for_turn` and `end_turn`.
+The last part of the class tells pages that they are behind, which the code calls *late*.
 """
 
 from __future__ import annotations
@@ -92,6 +96,7 @@ class Period:
     was_queueing: bool = False
     """Whether requests waited at the leader, or here while others were answered."""
     was_paused: bool = False
+    """Whether a notice has said that the leader is paused, and so is not working off its queue."""
 
     @property
     def was_overloaded(self) -> bool:
@@ -113,7 +118,8 @@ class BacklogWatch:
     def observe(self, length: int, now_s: float) -> None:
         """Record that `length` connections still wait after a batch has been accepted."""
         # While a backlog persists, compare its length only once in each period.
-        if min(length, self._length) >= BACKLOG_MIN and now_s < self._began_s + PERIOD_S:
+        backlog_persists = min(length, self._length) >= BACKLOG_MIN
+        if backlog_persists and now_s < self._began_s + PERIOD_S:
             return
         has_lasted = BACKLOG_MIN <= self._length <= length
         self._overloaded_periods = self._overloaded_periods + 1 if has_lasted else 0
@@ -167,14 +173,17 @@ class Overload:
         assert isinstance(notice, frames.Queued)
         now_s = self._noticed_s = self._clock()
         self._begin(now_s)
-        self.calls.may_recall = self._period.was_queueing = True
+        self.calls.may_recall = True
+        self._period.was_queueing = True
         self._period.was_paused |= notice.is_paused
         if notice.is_for_timers:
-            self._timers_noticed_s, self._overloaded_periods = now_s, 0
+            self._timers_noticed_s = now_s
+            self._overloaded_periods = 0  # A pause is not a sustained overload.
         # Allow as many requests in flight as were answered during one request's round trip: its
         # service, a short wait at the leader, and the delays in this event loop.
+        trip_began_s = now_s - notice.service_ms / 1e3 - QUEUED_S - LAGS_PER_TRIP * self._lag_s
         for room in (self.pages, self.http):
-            room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S - LAGS_PER_TRIP * self._lag_s)
+            room.limit(trip_began_s)
         if notice.waited_ms >= 1e3 * WAIT_S_MAX and (page := self.browsers.get(notice.session)):
             self._note_late(page, now_s)
 
@@ -186,14 +195,17 @@ class Overload:
             # The leader has time to spare, so there is no reason to start with only a few.
             self.http.widen(round(CEILING_S * self._capacity_per_s), now_s)
         if not self._period.was_paused:
-            self._waited_s, self._overloaded_periods = now_s, SUSTAINED_PERIODS
+            # `BacklogWatch` has already waited for enough periods, so the overload is sustained.
+            self._waited_s = now_s
+            self._overloaded_periods = SUSTAINED_PERIODS
 
     def _begin(self, now_s: float) -> None:
         """Begin an overload, unless one is in progress: limit the HTTP requests in flight, and
         start ticking."""
         if not self.http.is_limited:
-            by_age_s = Counter(int(now_s - each) for each in self._earlier_answers_s)
-            self._capacity_per_s = max(by_age_s[age_s] for age_s in range(EARLIER_S))
+            # Estimate the capacity as the most answers in any one of the last few seconds.
+            answers_by_age = Counter(int(now_s - at_s) for at_s in self._earlier_answers_s)
+            self._capacity_per_s = max(answers_by_age[age_s] for age_s in range(EARLIER_S))
             self.http.limit(now_s)
             self._period, self._ticked_s = Period(now_s), now_s
             self._tick_later()
@@ -204,18 +216,22 @@ class Overload:
 
     def reconnected(self) -> None:
         """Forget the pages' requests, which they send again after the next Welcome."""
+        # Withdraw all waiting requests first, or freeing a page's turns would start another page's.
         for page in self.browsers.values():
             page.requests.withdraw()
         for page in self.browsers.values():
             page.requests.leave()
 
     def let_in(self, sender: Hashable) -> bool:
-        """Decide whether an HTTP request is worth a login check. Its user is not known yet, so
-        where users have names, it counts as a new user's first request."""
+        """Decide whether an HTTP request is worth a login check.
+
+        Its user is not known yet, so `sender` stands in (`HttpApi.sender`). If users have names,
+        the waiting room has no line for that sender, and judges it like a new user's first request.
+        """
         if not self._is_sustained:
             return True
         if self.http.will_be_crowded_for(sender, is_hurried=self._is_saturated):
-            self._waited_s = self._ticked_s
+            self._waited_s = self._ticked_s  # The last tick's time spares reading the clock.
             return False
         self.http.expect(sender)
         return True
@@ -281,13 +297,14 @@ class Overload:
             self.calls.recall_older(ANSWER_S_MAX - RECALL_S)
         elif self._is_sustained:
             self.http.turn_away(now_s - WAIT_S_MAX)
-            # These requests came before the limit was set.
+            # An excess this large was sent before the limit was set, and waits at the leader.
             if self.http.in_flight > 2 * self.http.in_flight_max:
                 self.calls.recall_older(RECALL_AFTER_S)
         is_waiting = self.pages.waiting or self.http.waiting or self._late_s
         if is_waiting or now_s < max(self._noticed_s, self._waited_s) + CALM_S:
             self._tick_later()
             return
+        # The overload is over.
         self.pages.lift_limit()
         self.http.lift_limit()
         self._overloaded_periods = 0
@@ -328,20 +345,28 @@ class Overload:
     def _find_outdated_pages(self, now_s: float) -> None:
         """Mark a page as behind if its live queries have waited for the cluster for WAIT_S_MAX
         without advancing."""
-        before, self._outdated = self._outdated, {}
-        # Live queries have limits of their own, which must not prolong an overload.
-        is_calm = now_s >= self._noticed_s + CALM_S
-        for page, index in () if is_calm else self.live.outdated_pages(now_s):
-            has_advanced = page not in before or before[page][0] != index
-            _, since_s = self._outdated[page] = (index, now_s) if has_advanced else before[page]
+        previously_outdated = self._outdated
+        self._outdated = {}
+        # Live queries also wait for limits of their own. A late page prolongs the overload, so such
+        # waits count only while the leader sends notices.
+        if now_s >= self._noticed_s + CALM_S:
+            return
+        for page, index in self.live.outdated_pages(now_s):
+            previous_index, since_s = previously_outdated.get(page, (index, now_s))
+            if index != previous_index:  # The page has advanced, so its wait starts over.
+                since_s = now_s
+            self._outdated[page] = index, since_s
             if now_s - since_s >= WAIT_S_MAX:
                 self._note_late(page, now_s)
 
     def _update_late_pages(self, now_s: float) -> None:
-        for page in self.browsers.values() if self.pages.waiting else ():
-            page.requests.write_off(now_s - LOST_AFTER_S)
-            if page.requests.are_late(now_s - WAIT_S_MAX):
-                self._note_late(page, now_s)
+        """Mark the pages whose requests have waited too long as behind, and clear the mark of the
+        pages that have shown no delay for CALM_S."""
+        if self.pages.waiting:
+            for page in self.browsers.values():
+                page.requests.write_off(now_s - LOST_AFTER_S)
+                if page.requests.are_late(now_s - WAIT_S_MAX):
+                    self._note_late(page, now_s)
         for page, late_s in [*self._late_s.items()]:
             if now_s - late_s >= CALM_S:
                 del self._late_s[page]

@@ -19,7 +19,8 @@ IN_FLIGHT_MIN = 4
 CROWDED_FACTOR = 2
 """A request is in for a long wait if this many times the number in flight are ahead of it."""
 HURRIED_FACTOR = 0.25
-"""Replaces CROWDED_FACTOR for a request that loses much time elsewhere."""
+"""Replaces CROWDED_FACTOR for a *hurried* request, which already loses much time because the web
+server's event loop lags (overload.py)."""
 
 
 @define(eq=False)

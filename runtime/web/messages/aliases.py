@@ -17,10 +17,13 @@ def request_aliases(cls: Any) -> dict[str, list[str]]:
     """Return the aliases under which a model takes each field."""
     if not is_model(cls) or not cls.model_config.get("validate_by_alias", True):
         return {}
-    aliases = {name: field.validation_alias for name, field in cls.model_fields.items()}
-    choices = {name: getattr(alias, "choices", [alias]) for name, alias in aliases.items()}
-    texts = {name: [one for one in each if isinstance(one, str)] for name, each in choices.items()}
-    return {name: each for name, each in texts.items() if each}
+    aliases: dict[str, list[str]] = {}
+    for name, field in cls.model_fields.items():
+        # An alias is None, a string, a path, or an `AliasChoices` of several. Only strings count.
+        choices = getattr(field.validation_alias, "choices", [field.validation_alias])
+        if texts := [choice for choice in choices if isinstance(choice, str)]:
+            aliases[name] = texts
+    return aliases
 
 
 def reply_aliases(cls: Any) -> dict[str, str]:
@@ -41,6 +44,7 @@ def has_aliases(message: type | None) -> bool:
 def with_aliases(plain: Any, message: type) -> Any:
     """The plain values of a reply or an event, under their aliases."""
     info: Any = type_info(message)
+    # A boxed class only wraps a value in its one field, and the JSON has just that value.
     return _renamed(plain, info.fields[0].type if "__boxed__" in vars(message) else info)
 
 
@@ -59,7 +63,7 @@ def _renamed(plain: Any, info: inspect.Type) -> Any:
             types = [inspect.TupleType((mapping.key_type, mapping.value_type))] * len(plain)
         if types is None:
             return plain
-        return [_renamed(item, each) for item, each in zip(plain, types, strict=False)]
+        return [_renamed(item, item_type) for item, item_type in zip(plain, types, strict=False)]
     if mapping is not None:
         return {key: _renamed(item, mapping.value_type) for key, item in plain.items()}
     record = record_type(plain, members)

@@ -2,6 +2,11 @@
 
 Guarantees: a reply or an event reaches a page as this build declares it, whatever else the handler's
 value held. It has neither the text of an internal exception nor the audience of a private event.
+
+An `Exposure` lists the messages by name and by id. It also converts what the cluster sends: to JSON
+for HTTP clients (`json_of`), and to MessagePack for pages (`current`, `declared`, `event_frame`). A
+*boxed* class only wraps a plain value in its one field. *Computed fields* are the properties that
+pydantic adds to a model's output.
 """
 
 import re
@@ -57,6 +62,7 @@ def _current_names(schema: dict[str, Any]) -> dict[tuple[str, str], tuple[str, s
     """Map each pair of names that an actor and a message have ever had to their current names."""
     current: dict[tuple[str, str], tuple[str, str]] = {}
     for message in schema["messages"].values():
+        # "was" has the former names. A method has one "actor", and an event lists its emitters.
         message_names = [message["name"], *message.get("was", ())]
         for actor in filter(None, [message.get("actor"), *message.get("emitted", ())]):
             actor_names = [actor, *schema["actors"][actor].get("was", ())]
@@ -76,7 +82,8 @@ def _has_no_floats(message: type | None) -> bool:
 
 @lru_cache(CLASSES_MAX)
 def _differs_for_pages(message: type) -> bool:
-    """Tell whether a message may have extensions, which pages do not read, or computed fields."""
+    """Tell whether a message may have computed fields, or leftfold's own extensions of
+    MessagePack, which pages do not read."""
     return holds_models(message) or holds_any(message) or bool(computing_classes(message))
 
 
@@ -174,9 +181,10 @@ class Exposure:
             return body
         if id in self.app.messages and version == self.app.versions.get(id, 0):
             codec = _codec_for_pages(self.app.messages[id])
-            message = codec and codec.decode(body)
-            if codec and message is not None and (declared := codec.encode_declared(message)):
-                return declared
+            if codec:
+                message = codec.decode(body)
+                if message is not None and (declared := codec.encode_declared(message)):
+                    return declared
         value, cls = self.decode(id, version, body), self.app.messages[id]
         encode = encode_only_fields if may_hold_open_records(cls) else encode_sorted
         try:
@@ -206,6 +214,8 @@ class Exposure:
         details = details_in(body) if status == Status.REJECTED else None
         if details is None or is_internal(status, without_details(body)):
             return None
+        # Use the first of the rejection's class names that the app exposes. Without one, clients
+        # get only a name, and no fields.
         name = next((name for name in details.names if name in self.app.web_rejections), None)
         if name is None:
             return details.names[0], {}

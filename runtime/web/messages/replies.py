@@ -21,7 +21,8 @@ UNAVAILABLE = 503
 
 
 def lacks_verdict(outcome: Outcome) -> bool:
-    """Whether a refusal is one that clients must not take for the end of their access."""
+    """Whether a request was refused only because its guard could not decide yet. Clients must not
+    take such a refusal for the end of their access."""
     is_refusal = outcome.status == Status.FORBIDDEN
     return is_refusal and is_undecided_guard(outcome.body.decode(errors="replace"))
 
@@ -48,7 +49,8 @@ class Replies:
         return INTERNAL_ERROR
 
     def may_skip(self, index: int, error: Unreadable) -> bool:
-        """Whether to skip a message that cannot be decoded. If a newer build might decode it, poll."""
+        """Return whether to give up a message that cannot be decoded, and warn once if so. If a
+        newer build might decode it, have the cluster polled for that build, and return False."""
         if index > self.checked_index:
             self.has_withheld = True
             self.poll_soon()

@@ -11,15 +11,24 @@
      "flags": ["Days"]}
 
 A field is its name, its type, and whether it has a default. A type is a word ("int"), or a list of a
-word and what it is made of: ["dict", "int", ["list", "str"]]. Replies are exposed with their commands. A
-method is named without its actor, a reply that is `boxed` stands for its one field, and the actor that
-is `keyless` for the functions of the app. Ids are those of one cluster, so pages use names alone.
-A command that `leaves` is marked as the one for leaving. The members of `flags` can be combined.
+word and what it is made of: ["dict", "int", ["list", "str"]]. Replies are exposed with their
+commands. A method is named without its actor. Ids are those of one cluster, so pages use names
+alone. The enums in `flags` have members that can be combined. An entry may have one of these marks:
 
-For the script, a renamed field is listed under each of its names, as if it had a default, so that the
-script of an earlier release accepts any of them. A fourth item has all these names, oldest last.
-A renamed actor, method or event has its former names in `was`. The script also learns of each actor that
-could borrow an event and send it with `to=`, which would only clutter the declarations for TypeScript.
+    boxed     a reply that only wraps a value, and stands for its one field
+    keyless   the actor that stands for the app's functions
+    leaves    a command that is declared with `leaves=True`
+
+The schema also serves to write declarations for TypeScript. With `for_script`, it has more:
+
+- A renamed field is listed under each of its names, as if it had a default, so that the script of
+  an earlier release accepts any of them. A fourth item has all these names, oldest last.
+- A renamed actor, method or event has its former names in `was`.
+- An event lists even the actors that could only send it to named receivers, with `to=`. They would
+  clutter the declarations.
+
+In this file, `schema` is the app's full schema (actors/schema/schema.py), from which this one is
+picked. It tells classes of the same name apart by a suffix after a tilde.
 """
 
 from annotationlib import Format, get_annotations
@@ -58,18 +67,14 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
     # those of real messages, so that the app's schema describes their types too.
     boxes = {name: boxes_of(cls) for name, cls in app.web_rejections.items()}
     all_boxes = (box for fields in boxes.values() for box in fields.values())
-    ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
-    schema = app.schema({id: box for box, id in ids.items()})
+    box_ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
+    schema = app.schema({id: box for box, id in box_ids.items()})
     _add_computed_fields(app, schema)
     if for_script:
         for entry in (*schema["messages"].values(), *schema["classes"].values()):
             entry["fields"] = [*_under_all_names(entry["fields"])]
     rejections = {
-        name: [
-            [field, _fields(schema["messages"][str(ids[box])])[0][1], False]
-            for field, box in of.items()
-        ]
-        for name, of in boxes.items()
+        name: _rejection_fields(schema, field_boxes, box_ids) for name, field_boxes in boxes.items()
     }
     messages: dict[str, Any] = {}
     actors: dict[str, Any] = {}
@@ -95,12 +100,11 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
         _add_former_names(app, actors, messages)
     for message in [*messages.values()]:
         for reply in message.get("replies", ()):
-            if reply and str(reply) not in messages:
+            if reply and str(reply) not in messages:  # The id 0 stands for None.
                 messages[str(reply)] = _message(schema["messages"][str(reply)])
-    classes, enums = _parts(
-        schema, [*(entry["fields"] for entry in messages.values()), *rejections.values()]
-    )
-    flags = _flags(enums, [*(app.messages[int(id)] for id in messages), *ids]) if enums else []
+    field_lists = [*(entry["fields"] for entry in messages.values()), *rejections.values()]
+    classes, enums = _classes_and_enums(schema, field_lists)
+    flags = _flags(enums, [*(app.messages[int(id)] for id in messages), *box_ids]) if enums else []
     return {
         "app": app.name,
         "actors": actors,
@@ -112,18 +116,36 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
     }
 
 
+def _rejection_fields(
+    schema: dict[str, Any], field_boxes: dict[str, type], box_ids: dict[type, int]
+) -> list[Any]:
+    """Describe the fields of one rejection. Each has the type of its box's only field."""
+    rows: list[Any] = []
+    for name, box in field_boxes.items():
+        box_field = _fields(schema["messages"][str(box_ids[box])])[0]
+        _, field_type, *_ = box_field
+        rows.append([name, field_type, False])
+    return rows
+
+
 def _add_computed_fields(app: App, schema: dict[str, Any]) -> None:
-    """List the computed fields of the classes that pages receive. A page need not send them."""
+    """Add pydantic's computed fields to the classes that pages receive. They are listed with a
+    default, since a page need not send them."""
     routes = {route.message: route for route in (app.commands | app.queries).values()}
-    sent = {cls for each in app.web for cls in (routes[each].replies if each in routes else [each])}
-    classes = {cls for each in sent if is_message(each) for cls in computing_classes(each)}
+    # Pages receive the replies of the listed methods, and the listed events themselves.
+    received: set[Any] = set()
+    for listed in app.web:
+        received.update(routes[listed].replies if listed in routes else [listed])
+    classes = {cls for sent in received if is_message(sent) for cls in computing_classes(sent)}
+    # The schema has no classes, so an entry is matched by its name and the names of its fields.
     by_names = {(cls.__name__, *field_names(cls)): cls for cls in classes}
-    named = [
+    named_entries = [
         *schema["classes"].items(),
-        *((one["name"], one) for one in schema["messages"].values()),
+        *((message["name"], message) for message in schema["messages"].values()),
     ]
-    for name, entry in named:
-        cls = by_names.get((name.partition("~")[0], *(field["name"] for field in entry["fields"])))
+    for name, entry in named_entries:
+        class_name, _, _ = name.partition("~")
+        cls = by_names.get((class_name, *(field["name"] for field in entry["fields"])))
         for field, hint in _computed_types(cls):
             kind = hint.__name__ if hint in SAME_IN_JSON else "any"
             entry["fields"] = [*entry["fields"], {"name": field, "type": kind, "default": True}]
@@ -149,8 +171,8 @@ def _add_former_names(app: App, actors: dict[str, Any], messages: dict[str, Any]
 
 
 def _flags(enums: dict[str, Any], messages: list[type]) -> list[str]:
-    """Return which enums of these messages are flags, which the app's schema does not say. That
-    schema tells classes of the same name apart by a suffix after a tilde."""
+    """Return which enums of these messages are flags, which the app's schema does not say. An
+    enum is matched by its name and the names of its members."""
     together = inspect.TupleType(inspect.multi_type_info(messages))
     flags = {
         (info.cls.__name__, *info.cls.__members__)
@@ -224,20 +246,20 @@ def _exact(constant: object) -> object:
     return {"bigint": str(constant)} if is_large else constant
 
 
-def _parts(
-    schema: dict[str, Any], records: list[list[Any]]
+def _classes_and_enums(
+    schema: dict[str, Any], field_lists: list[list[Any]]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """The classes and enums that these lists of fields use."""
     classes: dict[str, Any] = {}
     enums: dict[str, Any] = {}
-    pending = [field[1] for fields in records for field in fields]
-    while pending:
-        for kind, name in _names(pending.pop()):
+    pending_types = [type_ for fields in field_lists for _, type_, *_ in fields]
+    while pending_types:
+        for kind, name in _names(pending_types.pop()):
             if kind == "enum":
                 enums[name] = {key: _exact(value) for key, value in schema["enums"][name].items()}
             elif name not in classes:
                 classes[name] = _fields(schema["classes"][name])
-                pending += [field[1] for field in classes[name]]
+                pending_types += [type_ for _, type_, *_ in classes[name]]
     return classes, enums
 
 
