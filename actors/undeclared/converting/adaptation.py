@@ -262,6 +262,16 @@ class Adaptation:
         fit = self._replace_attributes(instance, attributes)
         self._set_defaults(instance, fit.to_default)
 
+    def give_one(self, instance: object, name: str, value: object) -> None:
+        """Do what `give` does, if only the value of one given attribute changes."""
+        identity = id(instance)
+        attributes = self.objects[identity][1] | {name: value}
+        self.objects[identity] = instance, attributes
+        fit = self._fit_of(tuple(attributes))
+        if name not in fit.homeless:
+            self._set(instance, name, value)
+        self._set_defaults(instance, fit.to_default)
+
     def _replace_attributes(self, instance: object, attributes: Fields) -> Fit:
         if known := self.objects.get(id(instance)):
             for name in known[1].keys() - attributes.keys():

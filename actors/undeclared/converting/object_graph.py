@@ -49,6 +49,8 @@ class Role(IntEnum):
 Label = tuple[Role, Any]
 """Where a holder keeps a part: the part's role, and a name, key, position or `id`."""
 Parts = dict[Label, Any]
+CONTAINERS = dict, Table, set, frozenset, list, deque, tuple
+"""The classes whose values have other parts than attributes."""
 
 
 class Anatomy:
@@ -63,6 +65,8 @@ class Anatomy:
         self._attributes_of = attributes_of
         self._have_parts: dict[type, bool] = dict.fromkeys((*SCALARS, object), False)
         self._slots: dict[type, dict[str, type]] = {}
+        self._can_change: dict[type, bool] = {}
+        self._are_containers: dict[type, bool] = {}
 
     def has_parts(self, value: object) -> bool:
         """Return whether a value has parts. These have none: a leaf (an immutable value such as a
@@ -79,9 +83,20 @@ class Anatomy:
         references to it from two copies of it. That is so if the value is mutable, and also if it
         is frozen but compared by identity."""
         cls = type(value)
-        if issubclass(cls, tuple | frozenset | MethodType):
-            return False
-        return cls.__eq__ is object.__eq__ or not kinds.is_changeless(cls)
+        if cls not in self._can_change:
+            is_fixed = issubclass(cls, tuple | frozenset | MethodType) or (
+                cls.__eq__ is not object.__eq__ and kinds.is_changeless(cls)
+            )
+            self._can_change[cls] = not is_fixed
+        return self._can_change[cls]
+
+    def plain_attributes(self, value: object) -> dict[str, Any] | None:
+        """Return the attributes of an object whose only parts they are, and None for any other value."""
+        cls = type(value)
+        if cls not in self._are_containers:
+            self._are_containers[cls] = issubclass(cls, CONTAINERS)
+        is_plain = self.has_parts(value) and not self._are_containers[cls]
+        return dict(self.attributes(value)) if is_plain else None
 
     def _is_object(self, factory: object) -> bool:
         """Return whether a defaultdict's factory has parts, or is a method of something that has."""

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 from ... import _native
 from ...errors import UpcastFailed
 from ...versions import Fields
+from ..naming.names import SCALARS
 from .object_graph import Anatomy, Label, ObjectGraph, Parts, Role
 
 Attribute = tuple[str, str]
@@ -151,13 +152,9 @@ class Sharing:
         return [*found]
 
 
-class Change(NamedTuple):
-    """An attribute that held a shared object before the upcasters."""
-
-    holder: object
-    name: str
-    value: object
-    """The new value; None if the attribute or its holder is gone."""
+Change = tuple[object, str, object]
+"""An attribute that held a shared object before the upcasters: its holder, its name and its new
+value. The value is None if the attribute or its holder is gone."""
 
 
 class Replacements:
@@ -186,11 +183,11 @@ class Replacements:
             # `lost` counts the references that the original has lost. Decline unless the upcast
             # attributes account for all of them. Also decline if one has no successor while a new
             # object of the same class exists, which may be that successor.
-            found = [each for each in changes[id(original)] if self._is_successor(each.value)]
+            found = [each for each in changes[id(original)] if self._is_successor(each[2])]
             is_doubtful = len(found) < lost and type(original) in self._new_classes
             if is_doubtful or len(changes[id(original)]) != lost:
                 return False
-            united = original if self._after.has(original) or not found else found[0].value
+            united = original if self._after.has(original) or not found else found[0][2]
             likeness = Likeness(united, self._anatomy)
             for holder, name, successor in found:
                 if not likeness.holds_for(successor):
@@ -206,10 +203,9 @@ class Replacements:
         for holder, stored, returned in upcast:
             is_held = self._after.has(holder)
             for name, value in stored.items():
-                if id(value) in changes:
-                    now = returned.get(name) if is_held else None
-                    if now is not value:
-                        changes[id(value)].append(Change(holder, name, now))
+                now = returned.get(name) if is_held else None
+                if now is not value and (found := changes.get(id(value))) is not None:
+                    found.append((holder, name, now))
         return changes
 
     def _is_successor(self, value: object) -> bool:
@@ -232,6 +228,30 @@ class Likeness:
 
     def holds_for(self, candidate: object) -> bool:
         """Tell whether an object has the same classes and values as the model, at every depth."""
+        return self._is_shallow_copy(candidate) or self._has_same_parts(candidate)
+
+    @cached_property
+    def _model_attributes(self) -> Fields | None:
+        """The model's attributes; None if it holds anything else."""
+        return self._anatomy.plain_attributes(self._model)
+
+    def _is_shallow_copy(self, candidate: object) -> bool:
+        """Tell whether an object's attributes hold the model's own objects, or equal scalars. An
+        upcaster may make a million such successors, and this test is quicker than the general one."""
+        expected = self._model_attributes
+        if expected is None or type(candidate) is not type(self._model):
+            return False
+        found = self._anatomy.plain_attributes(candidate)
+        if found is None or [*found] != [*expected]:
+            return False
+        for name, value in found.items():
+            other = expected[name]
+            is_scalar = type(value) is type(other) and type(value) in SCALARS
+            if not (value is other or (is_scalar and value == other)):
+                return False
+        return True
+
+    def _has_same_parts(self, candidate: object) -> bool:
         anatomy = self._anatomy
         seen: set[tuple[int, int]] = set()
         waiting: list[tuple[Any, Any]] = [(candidate, self._model)]

@@ -157,7 +157,7 @@ class Upcasting:
 
     def _set_attribute(self, holder: object, name: str, value: object) -> None:
         if adaptation := self._adaptations.get(id(holder)):
-            adaptation.give(holder, adaptation.objects[id(holder)][1] | {name: value})
+            adaptation.give_one(holder, name, value)
         elif name in kinds.slot_owners(type(holder)):
             object.__setattr__(holder, name, value)
         else:

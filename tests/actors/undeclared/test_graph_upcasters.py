@@ -306,6 +306,31 @@ def test_replacing_a_shared_attribute_takes_no_second_attempt(build, result, kep
     assert shop.b is None or shop.b is first
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "is_united"),
+    [
+        ("1000 * old['m']", "1000", True),
+        ("[1]", "[1]", True),
+        ("1", "2", False),
+        ("1", "True", False),
+        ("[1]", "[2]", False),
+    ],
+)
+def test_objects_that_replace_a_shared_one_are_united_only_if_alike(
+    build, first, second, is_united
+):
+    item = plain("self.n, self.m = n")
+    fill = "both = Item((0, 0)); self.item = Item((both, 1)), Item((both, 2))"
+    fold = filled(build(item, OPEN, fill=fill))
+    value = f"{first} if old['m'] == 1 else {second}"
+    new = build(item, OPEN, f"of=Item -> old | {{'n': old['m'] and Item(({value}, 0))}}")
+    if is_united:
+        one, other = released(fold, new).item
+        assert one.n is other.n
+    else:
+        assert "several places, in Item.n" in refusal(fold, new)
+
+
 def test_different_replacements_of_a_shared_attribute_are_refused(build):
     item = plain("self.n, self.m = n")
     fold = filled(
