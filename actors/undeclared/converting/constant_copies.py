@@ -36,13 +36,13 @@ def read_copy(
     # The writer stores a marked object by its name, so remove the marks while it runs.
     _native.mark_named(constants, False)
     try:
-        found, count, entries = _native.write_graph([constants[0]], Forms(former))
+        found, objects, entries = _native.write_graph([constants[0]], Forms(former))
     except TypeError as error:
         raise Unreadable(f"the constant {shown_name(name)} cannot be copied: {error}") from error
     finally:
         _native.mark_named(constants)
     readings = tuple(map(reading_of, layouts_of(found)))
-    return _native.read_graph(memoryview(entries), count, readings)[0]
+    return _native.read_graph(memoryview(entries), len(objects), readings)[0]
 
 
 def shown_name(name: str) -> str:

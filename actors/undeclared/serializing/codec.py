@@ -178,16 +178,15 @@ class GraphCodec:
 
     def write(self, instance: object) -> bytes:
         """Write an actor as a serialized graph, even if a tree could hold it."""
-        found, count, entries = _native.write_graph(instance, self._forms)
+        return self._write_and_list(instance)[0]
+
+    def _write_and_list(self, instance: object) -> tuple[bytes, list[Any]]:
+        """Return what `write` and `entries_of` do, from one walk over the actor."""
+        found, objects, entries = _native.write_graph(instance, self._forms)
         layouts = self._encoded_layouts(tuple(found))
         length = HEAD.size - BYTES_BEFORE_DATA + len(layouts) + len(entries)
-        return b"".join(
-            (
-                HEAD.pack(EXTENSION_HEAD, length, GRAPH_TYPE, FORMAT, len(layouts), count),
-                layouts,
-                entries,
-            )
-        )
+        head = HEAD.pack(EXTENSION_HEAD, length, GRAPH_TYPE, FORMAT, len(layouts), len(objects))
+        return b"".join((head, layouts, entries)), objects
 
     def _encoded_layouts(self, found: tuple[Any, ...]) -> bytes:
         if found not in self._written_layouts:
@@ -266,9 +265,9 @@ class GraphCodec:
                 self._adopt(instance, copy.loading)
                 copy.loading.was_early = True
                 return instance, copy.loading
-        body = former.write(actor)
+        body, originals = former._write_and_list(actor)
         instance, loading = self._load(body, former._versions.current, former, actor)
-        loading.find_dropped_values(partial(former.entries_of, actor))
+        loading.find_dropped_values(lambda: originals)
         if repair is not None and not self._fits(instance, loading):
             repair(instance, self.shapes)
         return self._adopted(instance, loading), loading

@@ -422,7 +422,7 @@ static PyObject *write_graph_from_python(PyObject *Py_UNUSED(module), PyObject *
         done = write_entry(&self, PyList_GET_ITEM(self.entries, at));
     done = done && write_ending(&self);
     if (done)
-        new_result = Py_BuildValue("NnN", PyDict_Keys(self.layouts), Py_SIZE(self.entries), bytes_from(self.start, (size_t)(self.at - self.start)));
+        new_result = Py_BuildValue("NON", PyDict_Keys(self.layouts), self.entries, bytes_from(self.start, (size_t)(self.at - self.start)));
     active_log = log;
     end_writer(&self);
     return new_result;
@@ -431,7 +431,7 @@ static PyObject *write_graph_from_python(PyObject *Py_UNUSED(module), PyObject *
 int add_graph_writer(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"write_graph", write_graph_from_python, METH_VARARGS, "(actor, forms by class): ([(label, names), ...], count of entries, their bytes)."},
+        {"write_graph", write_graph_from_python, METH_VARARGS, "(actor, forms by class): ([(label, names), ...], the entries, their bytes)."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

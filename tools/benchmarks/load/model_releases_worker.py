@@ -109,7 +109,6 @@ class Orders(Probed):
         for address in self.layout.addresses:
             with AdminClient(address) as client:
                 wait_out_snapshot(client)
-        self.settle()
 
     def counter(self, id: int, name: str) -> int:
         """Read a counter of a replica's consensus process."""
@@ -183,6 +182,7 @@ def attributes(orders: int) -> dict[str, object]:
         run.fill(orders)
         restart_ms = run.restart_ms(run.kill_follower())
         results: dict[str, object] = {"restore": restart_ms - empty_ms}
+        print(f"restore: {results['restore']:,} ms", file=sys.stderr)
         for name, edits in CHANGES.items():
             results[name] = run.release_and_return(edits, restart_ms)
             print(f"{name}: {results[name]}", file=sys.stderr)
@@ -205,6 +205,7 @@ def upcaster(orders: int, edits: Edits) -> int:
         run.switch("--back", 0)
         run.fill(orders)
         run.measure("release", lambda: run.switch("--now", 1))
+    print(f"an upcaster: {run.waits_ms['release']:,} ms", file=sys.stderr)
     return run.waits_ms["release"]
 
 
