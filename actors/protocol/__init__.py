@@ -11,6 +11,7 @@ guest_sessions.py    the session ids that no user can have
 rules.py             which of leftfold's behaviors are active as of an entry
 entry_rules.py       the rules of the entry that is being applied
 wordings.py          the errors that version 10 has reworded, with both texts
+signatures.py        keeps the errors for wrong arguments of the methods that have moved to C
 failure.py           the codes and the text of failures
 error_texts.py       recognizes the errors that have only a text
 client_errors.py     `Forbidden`, which handlers raise too, and its base classes

@@ -10,7 +10,6 @@ tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
 tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
 tracked.py         the less common methods of containers, heapq, and `decimal`
-signatures.py      keeps the errors for wrong arguments of the methods that have moved to C
 priority_queues.c  heapq for a list in the state
 set_pop.py         `pop` of a large set
 instance_dicts.c   the __dict__ of a stored object

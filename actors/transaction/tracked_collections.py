@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Self, SupportsIndex, cast
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.signatures import signature_of
 from ..undeclared.tracking.bare_values import refuse_attributes
-from .signatures import signature_of
 
 NEW_COUNTERS: set[type | None] = {Counter}
 """The classes of a Counter that no commit has stored yet. shapes.py adds the one of savepoint.c."""

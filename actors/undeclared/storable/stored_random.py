@@ -11,7 +11,7 @@ from struct import Struct
 from typing import Any
 
 from ... import _native
-from ...transaction.signatures import signature_of
+from ...protocol.signatures import signature_of
 
 WORDS = 624
 WORD_BITS = 32
