@@ -13,6 +13,14 @@ therefore also words most errors for values that cannot be stored. ../storable/ 
 
 The *later kinds* are the values that can be stored only since the rule `more_kinds_stored`, such as
 closures, locks and buffers. Replaying an older entry must refuse them with the same error as then.
+
+A *tracked* class is the variant of a container that logs its writes, so that they can be undone. A
+*bare* value has a `__dict__`, but is stored without it (bare_values.py). A shape's *parts* are the
+shapes of what it holds, and its *traits* are flags that shape.h explains.
+
+The constructor makes the shapes of the built-in containers, functions and methods. `__missing__`
+makes any other, unless `refusal_of` refuses the class. The functions at the end check particular
+values, such as bound methods and frozensets.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -85,6 +93,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         """The shape of an undeclared dict. Each shape refers to it, so it is created before it is
         defined."""
         self._item: Part = self.location, "", None
+        """The part that stands for an undeclared item, key or value of a container."""
         self._leaf = self._new(Kind.LEAF, None)
         shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
         checks = {
@@ -94,6 +103,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         }
         traits = {Counter: Trait.STAYS_BARE, defaultdict: Trait.HAS_FACTORY}
         for cls in kinds.CONTAINERS:
+            # A mapping has one part for its keys, and one for its values.
             parts = (self._item,) * (2 if issubclass(cls, dict) else 1)
             self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls), traits.get(cls, 0))  # pyright: ignore
         self[FunctionType] = self._new(Kind.LEAF, None, (), self._check_code, Trait.STAYS_BARE)
@@ -129,7 +139,9 @@ class UndeclaredShapes(dict[type, Shape | None]):
 
     def __missing__(self, cls: type) -> Shape | None:
         """Make the shape of a class at its first lookup, and keep it."""
-        shape = self[cls] = None if self.refusal_of(cls) else self._shape_of(cls)
+        # A refused class gets no shape, so that C calls `check`, which raises the error.
+        shape = None if self.refusal_of(cls) else self._shape_of(cls)
+        self[cls] = shape
         return shape
 
     def _shape_of(self, cls: type) -> Shape | None:
@@ -141,6 +153,8 @@ class UndeclaredShapes(dict[type, Shape | None]):
         has_dict = cls.__dictoffset__ != 0
         if leaf := leaf_of(cls):
             if has_dict and not leaf.is_global:
+                # The value is bare. A class "has its own row" in the table of leaves if it is a
+                # leaf itself, and not only a subclass of one.
                 copy = copy_of_library_value if has_own_row(cls) else copy_of_subclass
                 traits = Trait.STAYS_BARE | (Trait.IS_TOTAL if leaf.is_total else 0)
                 return self._new(Kind.LEAF, None, (), partial(copy, leaf), traits)
@@ -196,23 +210,21 @@ class UndeclaredShapes(dict[type, Shape | None]):
             return "the build lacks it"
         is_enum = issubclass(cls, enum.Enum)
         # Refuse a library's class, unless it is an enum or one that leftfold knows how to store.
-        if not (is_enum or self.names.is_own(cls) or kinds.is_of_library(cls)) or issubclass(
-            cls, CODE
-        ):
+        is_supported = is_enum or self.names.is_own(cls) or kinds.is_of_library(cls)
+        if not is_supported or issubclass(cls, CODE):
             return _remedy_for_library(cls)
         try:
             self.names.name_of(cls)
         except TypeError:
             return "define its class at the top of a module"
         if leaf_of(cls):
-            has_slots = not is_enum and any(
-                self.names.is_own(o) for o in kinds.slot_owners(cls).values()
+            # A leaf is stored by its value alone, so the slots of the app's subclass would be lost.
+            has_own_slots = not is_enum and any(
+                self.names.is_own(owner) for owner in kinds.slot_owners(cls).values()
             )
-            return (
-                "keep the value in an attribute instead of deriving from its class"
-                if has_slots
-                else ""
-            )
+            if has_own_slots:
+                return "keep the value in an attribute instead of deriving from its class"
+            return ""
         return "" if issubclass(cls, tuple) else kinds.why_not_plain(cls)
 
     def check(self, value: Any) -> Any:
@@ -237,9 +249,8 @@ class UndeclaredShapes(dict[type, Shape | None]):
             _check_seeded(value)
             return STAND_INS[cls](value)
         else:
-            self.names.name_of(
-                value
-            )  # The process holds it, but the App's import has not named it.
+            # The process holds this value, but the App's import has not named it.
+            self.names.name_of(value)
         return value
 
     def _check_later_kind(self, value: Any) -> Any:
@@ -247,7 +258,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         cls = type(value)
         if not RUNNING_ENTRY.rules.more_kinds_stored:
             if cls is FunctionType:
-                self.names.name_of(value)
+                self.names.name_of(value)  # A closure used to fail here, for lack of a name.
             _refuse_later_kind(cls)
         if cls is FunctionType:
             check_new_function(value)
@@ -279,6 +290,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
         """Raise TypeError if a defaultdict's factory should be stored by name, but has no usable
         name. check_value.c checks the factories that have parts, such as closures and partials."""
         factory: Any = mapping.default_factory
+        # An `EmptyCollection` only wraps the factory that matters.
         while empty := EmptyCollection.made_by(factory):
             factory = empty.factory
         if factory is None:
@@ -290,6 +302,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
             if isinstance(factory, type):
                 self.names.name_of(factory)
             return
+        # Before that rule, only a class or a function with a name could be a factory.
         is_bound = type(factory) is BuiltinFunctionType and not inspect.ismodule(factory.__self__)
         if is_bound or not isinstance(factory, CODE):
             raise TypeError(
@@ -348,9 +361,9 @@ def _has_compiled_modules(package: str) -> bool:
     """Return whether a package has extension modules. The log stores only sources, so it could not
     store such a package."""
     modules = (
-        each for name, each in sys.modules.copy().items() if name.partition(".")[0] == package
+        module for name, module in sys.modules.copy().items() if name.partition(".")[0] == package
     )
-    files = (str(_native.attributes_of(each).get("__file__")) for each in modules)
+    files = (str(_native.attributes_of(module).get("__file__")) for module in modules)
     return any(file.endswith(tuple(EXTENSION_SUFFIXES)) for file in files)
 
 
@@ -362,9 +375,8 @@ def method_parts(method: Any) -> tuple[object, str]:
     is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict, bytearray, *STAND_INS, *LOCKS)
     if owner is vars(random)["_inst"]:
         raise TypeError(f"random.{name} cannot be stored: store a function of yours that calls it")
-    if (
-        is_of_container or (is_built_in and isinstance(owner, dict))
-    ) and name not in READING_METHODS:
+    is_container_method = is_of_container or (is_built_in and isinstance(owner, dict))
+    if is_container_method and name not in READING_METHODS:
         raise TypeError(
             f"the method {name} of a {owner.__class__.__name__} cannot be stored: store the "
             f"{owner.__class__.__name__}, and call the method on that"
@@ -428,9 +440,9 @@ def _log_fields_set(model: Any) -> None:
 
     @wraps(setter)
     def set_attribute(self: Any, name: str, value: object) -> None:
-        known = getattr(self, "__pydantic_fields_set__", None)
-        if known is not None and name not in known:
-            object.__setattr__(self, "__pydantic_fields_set__", {*known})
+        fields_set = getattr(self, "__pydantic_fields_set__", None)
+        if fields_set is not None and name not in fields_set:
+            object.__setattr__(self, "__pydantic_fields_set__", {*fields_set})
         setter(self, name, value)
 
     set_attribute.__logs__ = True  # pyright: ignore[reportAttributeAccessIssue]
