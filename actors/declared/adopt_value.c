@@ -21,7 +21,10 @@
  * value with an identity in a graph, a tuple or a frozenset, and last a record or a container. `declared` is the
  * shape of a location, and `shape` that of a value. `adoption.owner` is the number of the graph that is being
  * adopted into, or 0 if the actor is a plain tree. A *stand-in* is an object that is stored in place of one that
- * cannot be stored itself.
+ * cannot be stored itself. In a *tree*, all values have declared types and one reference each. In a *graph*, objects
+ * may be shared, or *undeclared*: of a class that no annotation names. `kind_of` is not 0 for a plain scalar.
+ *
+ * Unless its comment says otherwise, a function that returns an int returns 1, or 0 with an exception.
  */
 #include "graph.h"
 
@@ -40,10 +43,11 @@ int copies_constants;
 
 int adopt_key(const struct shape *declared, PyObject *key, size_t depth, PyObject **new_key)
 {
-    int copies = copies_constants;
+    /* A key stays shared if it can, since replacing one key means inserting all keys again. */
+    int saved_setting = copies_constants;
     copies_constants = 0;
     int done = adopt_value(declared, key, depth, new_key);
-    copies_constants = copies;
+    copies_constants = saved_setting;
     return done;
 }
 
@@ -87,11 +91,11 @@ int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, 
         return !PyErr_Occurred();
     /* Adoption needs a borrowed reference, so this one is dropped first. A scalar is the exception: a Table keeps a
      * small integer without an object, so this may be its only reference. */
-    int is_plain = kind_of(value) != 0;
-    if (!is_plain)
+    int is_scalar = kind_of(value) != 0;
+    if (!is_scalar)
         Py_DECREF(value);
     int done = adopt_value(declared, value, depth, &new_value);
-    if (is_plain)
+    if (is_scalar)
         Py_DECREF(value);
     if (done && new_value)
         done = (is_dict ? PyDict_SetItem(mapping, key, new_value) : PyObject_SetItem(mapping, key, new_value)) == 0;
@@ -99,24 +103,41 @@ int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, 
     return done;
 }
 
-/* A key is rarely replaced. If one is, all keys are inserted again, which keeps their order. */
+/* Replace each of a container's `keys` by the key at the same index of `adopted_keys`. A replacement would go to the
+ * end of a dict, so every key is removed and inserted again, which keeps their order. */
+static int replace_keys(const struct shape *shape, PyObject *container, PyObject *keys, PyObject *adopted_keys)
+{
+    int done = 1;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(keys); at++) {
+        PyObject *key = PyList_GetItem(keys, at), *adopted = PyList_GetItem(adopted_keys, at);
+        if (shape->kind == SET)
+            done = PySet_Discard(container, key) >= 0 && add_member(container, adopted);
+        else
+            done = move_key_to_end(container, key, adopted);
+    }
+    return done;
+}
+
+/* The keys are adopted in a separate list, and the values in the container. Only then, and rarely, does the container
+ * get other keys. */
 int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
 {
-    PyObject *new_keys = PySequence_List(container), *new_adopted = new_keys ? PySequence_List(new_keys) : NULL;
-    int done = new_adopted && (shape->kind == TABLE || adopt_listed_keys(shape->parts[0].shape, new_adopted, depth));
-    int differs = 0;
+    PyObject *new_keys = PySequence_List(container);
+    PyObject *new_adopted_keys = new_keys ? PySequence_List(new_keys) : NULL;
+    int done = new_adopted_keys != NULL;
+    if (done && shape->kind != TABLE)
+        done = adopt_listed_keys(shape->parts[0].shape, new_adopted_keys, depth);
+    int has_replaced_key = 0;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at);
-        differs |= key != PyList_GetItem(new_adopted, at);
-        done = shape->kind == SET || adopt_entry(value_location(shape, key), container, key, depth);
+        has_replaced_key |= key != PyList_GetItem(new_adopted_keys, at);
+        if (shape->kind != SET)
+            done = adopt_entry(value_location(shape, key), container, key, depth);
     }
-    for (Py_ssize_t at = 0; done && differs && at < Py_SIZE(new_keys); at++) {
-        PyObject *key = PyList_GetItem(new_keys, at), *adopted = PyList_GetItem(new_adopted, at);
-        done = shape->kind == SET ? PySet_Discard(container, key) >= 0 && add_member(container, adopted)
-                                  : move_key_to_end(container, key, adopted);
-    }
+    if (done && has_replaced_key)
+        done = replace_keys(shape, container, new_keys, new_adopted_keys);
     Py_XDECREF(new_keys);
-    Py_XDECREF(new_adopted);
+    Py_XDECREF(new_adopted_keys);
     return done;
 }
 
@@ -145,7 +166,7 @@ PyObject *copy_of(const struct shape *shape, PyObject *value)
         return PySet_New(value);
     case TABLE:
         return table_copy(value, NULL);
-    case LEAF:
+    case LEAF: /* a function */
         return PyFunction_New(PyFunction_GET_CODE(value), PyFunction_GET_GLOBALS(value));
     default:
         return copy_object(shape, value);
@@ -168,7 +189,8 @@ static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t de
 }
 
 /* Adopt a tuple. It may have cached its hash, so it is never changed in place. It is replaced if an item was
- * replaced, or may have been converted in place. */
+ * replaced, or may have been converted in place. The shape's kind is TUPLE if each position has its own type, as in
+ * `tuple[int, str]`, and SEQUENCE for `tuple[int, ...]`. */
 static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth, PyObject **new_value)
 {
     if (shape->kind == TUPLE && Py_SIZE(tuple) != shape->count)
@@ -177,8 +199,8 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     /* After a restart, each location has its own tuple, and `is` could tell the difference. So a shared tuple is
      * copied if it is undeclared or a NamedTuple. Declared plain tuples stay shared. */
     int is_named = shape->type != &PyTuple_Type && Py_SIZE(tuple);
-    int needs_own = shape->traits & IS_UNDECLARED || (is_named && (copies_constants || (is_shared && is_of_current_build(tuple))));
-    if (is_shared && needs_own) {
+    int needs_copy = is_shared && (shape->traits & IS_UNDECLARED || (is_named && (copies_constants || is_of_current_build(tuple))));
+    if (needs_copy) {
         *new_value = PyTuple_New(Py_SIZE(tuple));
         if (!*new_value)
             return 0;
@@ -190,16 +212,21 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
         int may_change = Py_REFCNT(item) == 1 && !kind_of(item);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
         Py_XDECREF(new_second_reference);
-        if (done && !*new_value && (new_item || may_change))
-            done = (*new_value = PyTuple_New(Py_SIZE(tuple))) != NULL;
+        if (done && !*new_value && (new_item || may_change)) {
+            *new_value = PyTuple_New(Py_SIZE(tuple));
+            done = *new_value != NULL;
+        }
         /* The replacement may have been made just now, so fill it up to this item. */
-        for (; done && *new_value && filled <= at; filled++)
-            PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
+        for (; done && *new_value && filled <= at; filled++) {
+            PyObject *stored = filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled);
+            PyTuple_SetItem(*new_value, filled, Py_NewRef(stored));
+        }
         Py_XDECREF(new_item);
     }
-    if (done && *new_value && shape->type != &PyTuple_Type) { /* a NamedTuple */
+    if (done && *new_value && shape->type != &PyTuple_Type) { /* give the replacement its NamedTuple class */
         PyObject *new_items = *new_value;
-        done = (*new_value = PyObject_CallMethod((PyObject *)&PyTuple_Type, "__new__", "OO", shape->type, new_items)) != NULL;
+        *new_value = PyObject_CallMethod((PyObject *)&PyTuple_Type, "__new__", "OO", shape->type, new_items);
+        done = *new_value != NULL;
         Py_DECREF(new_items);
     }
     if (!done)
@@ -245,9 +272,10 @@ static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth
             done = adopt_field(value, &shape->parts[at], depth);
         return done;
     }
-    if (shape->kind == TABLE ? ((struct table *)value)->shape == shape : Py_TYPE(value) == shape->tracked)
+    int has_this_shape = shape->kind == TABLE ? ((struct table *)value)->shape == shape : Py_TYPE(value) == shape->tracked;
+    if (has_this_shape)
         return 1;
-    set_tracked(shape, value, 0);
+    set_tracked(shape, value, 0); /* it may come from a location of another type, and be tracked with that shape */
     if (shape->kind == LIST)
         done = adopt_items(shape->parts[0].shape, value, 0, PY_SSIZE_T_MAX, depth);
     else if (shape->kind == DEQUE)
@@ -264,12 +292,14 @@ static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
 {
     for (Py_ssize_t at = 0; at < shape->count; at++) {
         /* The extra reference keeps the adoption from changing the field's value in place. */
-        PyObject *new_field = Py_XNewRef(get_field(object, &shape->parts[at])), *new_value = NULL;
-        int done = !new_field || adopt_value(shape->parts[at].shape, new_field, depth, &new_value);
+        PyObject *new_field = Py_XNewRef(get_field(object, &shape->parts[at])), *new_replacement = NULL;
+        int done = !new_field || adopt_value(shape->parts[at].shape, new_field, depth, &new_replacement);
         Py_XDECREF(new_field);
-        Py_XDECREF(new_value);
-        if (!done || new_value)
-            return done ? 0 : -1;
+        Py_XDECREF(new_replacement);
+        if (!done)
+            return -1;
+        if (new_replacement) /* the field's value would have to be replaced */
+            return 0;
     }
     return 1;
 }
@@ -278,7 +308,7 @@ static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
 static int adopt_converted(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
 {
     PyObject *new_converted = declared->undeclared_shapes ? new_stand_in(value) : convert_value(declared, value);
-    if (!new_converted) /* only garbage, which no check has seen, can fail to convert */
+    if (!new_converted) /* the check has converted all that stays in the state, so this value is garbage */
         return ignore_wrong_value();
     if (new_converted == value) {
         Py_DECREF(new_converted);
@@ -302,13 +332,15 @@ static int adopt_converted(const struct shape *declared, PyObject *value, size_t
  * and succeed afterwards. */
 static int adopt_bare_leaf(const struct shape *shape, PyObject *leaf, PyObject **new_value)
 {
-    int is_complete = is_kept_bare(leaf) || !PyDict_GET_SIZE(attributes_of(leaf));
-    if (is_complete && Py_REFCNT(leaf) == 1)
+    int loses_nothing = is_kept_bare(leaf) || !PyDict_GET_SIZE(attributes_of(leaf));
+    if (loses_nothing && Py_REFCNT(leaf) == 1)
         return 1;
-    *new_value = PyObject_CallOneArg(shape->function, leaf);
+    *new_value = PyObject_CallOneArg(shape->function, leaf); /* this checks the value, and may copy it */
     return *new_value || ignore_wrong_value();
 }
 
+/* Adopt a *bare* value, whose __dict__ is not stored (bare_values.c): a function, a subclass of a scalar, or a subclass
+ * of tuple. `keep_bare` watches that __dict__ from now on. */
 static int adopt_bare(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
     if (PyFunction_Check(value))
@@ -317,6 +349,37 @@ static int adopt_bare(const struct shape *shape, PyObject *value, size_t depth, 
     if (done)
         keep_bare(*new_value ? *new_value : value);
     return done;
+}
+
+/* Adopt a record or a mutable container: in place if only its location refers to it, and otherwise as a copy. A shared
+ * record needs no copy if it can never change, and holds only what a snapshot would give back. */
+static inline int adopt_record_or_container(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
+{
+    /* `copies_constants` asks for copies of frozen records too. It spares a record whose __dict__ is encoded, since a
+     * copy would lack what a hook has put there. */
+    int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_ENCODED_DICT));
+    /* A module's constant is always copied, even as a key or a default, since a restart would not give a declared
+     * location the module's own object. */
+    int is_constant = Py_REFCNT(value) > 1 && shape->kind == OBJECT && is_of_current_build(value);
+    if (Py_REFCNT(value) > 1 && !needs_copy && !is_constant) {
+        int may_stay_shared = is_adopted(shape, value, depth);
+        if (may_stay_shared < 0)
+            return 0;
+        if (may_stay_shared)
+            return 1;
+    }
+    if (Py_REFCNT(value) > 1) {
+        *new_value = copy_of(shape, value);
+        if (!*new_value)
+            return 0;
+    }
+    int done = 1;
+    if (is_constant && shape->flags & HAS_ENCODED_DICT) /* the copy has only the fields, so add the other attributes */
+        done = PyDict_Merge(attributes_of(*new_value), attributes_of(value), 0) == 0;
+    if (done && adopt_inside(shape, *new_value ? *new_value : value, depth))
+        return 1;
+    Py_CLEAR(*new_value);
+    return 0;
 }
 
 int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
@@ -334,7 +397,8 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     }
     if (shape->traits & STAYS_BARE && !has_identity(shape))
         return adopt_bare(shape, value, depth, new_value);
-    /* Such a value cannot be in a cycle, and each visit of the garbage collector would cost a cache miss. */
+    /* Hide a value that refers to no object, such as a Decimal, from the garbage collector. It cannot be in a cycle,
+     * and each visit of the collector would cost a cache miss. */
     if (shape->traits & HAS_NO_PARTS && Py_TYPE(value) == shape->type)
         PyObject_GC_UnTrack(value);
     if (shape->kind == LEAF || (shape->traits & IS_UNDECLARED && !adoption.owner))
@@ -347,32 +411,29 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return adopt_tuple(shape, value, depth + 1, new_value);
     if (shape->kind == FROZENSET)
         return adopt_frozenset(shape, value, depth + 1, new_value);
-    /* What is left is a record or a container. A shared one is copied if it can change, or under `copies_constants`.
-     * That rule spares a record whose __dict__ is encoded, since a copy would lack what a hook has put there. */
-    int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_ENCODED_DICT));
-    /* A module's constant is always copied, even as a key or a default, since a restart would not give a declared
-     * location the module's own object. */
-    int is_constant = Py_REFCNT(value) > 1 && shape->kind == OBJECT && is_of_current_build(value);
-    if (Py_REFCNT(value) > 1 && !needs_copy && !is_constant) {
-        int may_stay_shared = is_adopted(shape, value, depth + 1);
-        if (may_stay_shared)
-            return may_stay_shared > 0;
-    }
-    if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
-        return 0;
-    int has_all = !is_constant || !(shape->flags & HAS_ENCODED_DICT) || PyDict_Merge(attributes_of(*new_value), attributes_of(value), 0) == 0;
-    if (has_all && adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
-        return 1;
-    Py_CLEAR(*new_value);
-    return 0;
+    return adopt_record_or_container(shape, value, depth + 1, new_value);
 }
 
 /* Tracking without adopting, for values that have their declared types already, as after decoding */
 
+/* Start or stop tracking the containers within the value of a location. `value` is NULL if there is none. */
 static int track_value(const struct shape *declared, PyObject *value, int tracks, size_t depth)
 {
-    const struct shape *shape = value && declared->flags & HAS_CONTAINERS ? shape_for(declared, value) : NULL;
-    return !shape || shape->traits & IS_UNDECLARED || depth >= DEPTH_MAX || set_tracking(shape, value, tracks, depth + 1);
+    if (!value || !(declared->flags & HAS_CONTAINERS))
+        return 1;
+    const struct shape *shape = shape_for(declared, value);
+    if (!shape || shape->traits & IS_UNDECLARED || depth >= DEPTH_MAX)
+        return 1;
+    return set_tracking(shape, value, tracks, depth + 1);
+}
+
+/* Return whether the items of a container, or the values of a mapping, may hold containers. Their location is the
+ * shape's last part. Only a TypedDict has more than two parts, and is assumed to hold some. */
+static int may_hold_containers(const struct shape *shape)
+{
+    if (shape->count > 2)
+        return 1;
+    return shape->count && shape->parts[shape->count - 1].shape->flags & HAS_CONTAINERS;
 }
 
 int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t depth)
@@ -385,8 +446,8 @@ int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t 
     } else if (shape->kind == TUPLE) {
         for (Py_ssize_t at = 0; done && at < shape->count && at < Py_SIZE(value); at++)
             done = track_value(shape->parts[at].shape, PyTuple_GetItem(value, at), tracks, depth);
-    } else if (!shape->count || (shape->count <= 2 && !(shape->parts[shape->count - 1].shape->flags & HAS_CONTAINERS))) {
-        return 1; /* its items, which are its last part, hold no containers */
+    } else if (!may_hold_containers(shape)) {
+        return 1;
     } else if (shape->kind == DICT) {
         PyObject *key, *item;
         for (Py_ssize_t at = 0; done && PyDict_Next(value, &at, &key, &item);)

@@ -11,7 +11,17 @@ and a deque may stand for each other.
 To convert a value, this module encodes and decodes it, as a snapshot would. It then walks the
 value and the result side by side (`_pairs`), and judges each part whose class has changed.
 
-Older cluster versions convert more (`lossy_values_refused`, `values_unchanged`).
+`converter` makes the function that does this for one type. It refuses three kinds of conversion:
+
+- A *loss* drops fields or behavior, as when a subclass becomes its base class (`loss_of`).
+- A *mistake* turns an enum member or a record into an unrelated one (`mistake_of`).
+- Any other change is refused if a later command could notice it (`check_unchanged`).
+
+Each refusal is switched on by a rule of the cluster version, since old logs must replay with the
+conversions that they were allowed.
+
+`before` is a part of the written value, and `after` is that part after decoding. A *moment* is a
+datetime, and `MOMENT` is its class. `KINDS` has the classes of the plain scalars.
 """
 
 from collections import deque
@@ -81,12 +91,12 @@ def _bounded_integers(hint: Any) -> range:
     match get_args(hint) if get_origin(hint) is Annotated else ():
         case [cls, msgspec.Meta(multiple_of=None) as meta] if cls is int:
             bounds: Any = meta
-            if any(type(one) is float for one in (bounds.ge, bounds.gt, bounds.le, bounds.lt)):
+            if any(type(bound) is float for bound in (bounds.ge, bounds.gt, bounds.le, bounds.lt)):
                 return range(0)
             starts = -(1 << 63), bounds.ge, None if bounds.gt is None else bounds.gt + 1
             stops = 1 << 63, bounds.lt, None if bounds.le is None else bounds.le + 1
-            start = max(one for one in starts if one is not None)
-            return range(start, min(one for one in stops if one is not None))
+            start = max(bound for bound in starts if bound is not None)
+            return range(start, min(bound for bound in stops if bound is not None))
         case _:
             return range(0)
 
@@ -103,17 +113,20 @@ def converter(
     """Make a function that returns a value as a snapshot would restore it, or raises TypeError. The
     function returns the value itself if a snapshot would not change it.
 
+    `is_state` is false for a value that is not stored, such as a reply. Only mistakes are then
+    refused. `is_field` is false for an item or a key of a container.
+
     With `makes_floats`, an integer of any size becomes a float. With `needs_zone`, a naive datetime
     is refused, even in an app that keeps zones. `location` is the shape of the location, which
     lets most values skip the search for a mistaken enum or record (`mistake_of`).
     """
     decode = cache(lambda: decoder(hint))  # Most types never need a decoder.
-    moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
-    integers = _bounded_integers(hint)
+    datetime_class, takes_datetimes = cast(type[datetime], MOMENT), takes_moments(hint)
+    allowed_integers = _bounded_integers(hint)
 
-    def is_settled(value: Any) -> bool:
+    def is_storable_datetime(value: Any) -> bool:
         """Return whether the value is a datetime that can be stored as it is."""
-        if type(value) is not moment:
+        if type(value) is not datetime_class:
             return False
         if value.tzinfo is not UTC:
             is_allowed = RUNNING_ENTRY.keeps_zones and not (needs_zone and value.tzinfo is None)
@@ -129,24 +142,29 @@ def converter(
         except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
             kind = type(value).__name__
             raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
-        if decoded.__class__ is time and any(getattr(t, "tzinfo", None) for t in (value, decoded)):
+        if decoded.__class__ is time and any(
+            getattr(side, "tzinfo", None) for side in (value, decoded)
+        ):
             raise TypeError(f"{shown(value)} has a time zone: keep its name in another field")
-        if type(decoded) is moment and is_settled(decoded):
-            return value if is_settled(value) else decoded
-        if type(decoded) is moment:
+        if type(decoded) is datetime_class and is_storable_datetime(decoded):
+            return value if is_storable_datetime(value) else decoded
+        if type(decoded) is datetime_class:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
-            return value if is_settled(value) else decoded.astimezone(UTC)
-        return value if type(value) in KINDS and type(decoded) is type(value) else decoded
+            return value if is_storable_datetime(value) else decoded.astimezone(UTC)
+        is_same_scalar = type(value) in KINDS and type(decoded) is type(value)
+        return value if is_same_scalar else decoded
 
     def convert(value: Any) -> Any:
-        if (type(value) is int and value in integers) or (is_for_moments and is_settled(value)):
+        if type(value) is int and value in allowed_integers:
+            return value
+        if takes_datetimes and is_storable_datetime(value):
             return value
         stored = restored(value)
         if stored is value:
             return value
         may_be_mistaken = location is None or location.deviations(value) & OTHER_VALUE
-        # Outside of a command, there is nothing to fail.
+        # A refusal fails the running command. Outside of a command, the value is only converted.
         if (is_state or may_be_mistaken) and (creation.actor or running_handler()):
             if is_state:
                 _check_stored(value, stored, is_field=is_field)
@@ -213,9 +231,10 @@ def _is_local(value: datetime) -> bool:
 def _stands_for(before: Any, after: Any, is_whole_field: bool) -> bool:
     """Return whether a value may be stored as `after`, which has another class. The caller compares
     the parts of containers separately."""
-    kinds = (SEQUENCES if is_whole_field else tuple, SETS, MAPPINGS)
-    old, new = before.__class__, after.__class__
-    if any(issubclass(old, kind) and issubclass(new, kind) for kind in kinds):
+    # The containers of one family may stand for each other.
+    families = (SEQUENCES if is_whole_field else tuple, SETS, MAPPINGS)
+    old_class, new_class = before.__class__, after.__class__
+    if any(issubclass(old_class, family) and issubclass(new_class, family) for family in families):
         return True
     if is_record(before.__class__) or is_record(after.__class__):
         return False
@@ -233,21 +252,27 @@ def _pairs(value: Any, decoded: Any, is_field: bool) -> Iterator[tuple[Any, Any,
     """Yield each part of a value, its decoded form, and whether the part is a whole field."""
     waiting: list[tuple[Any, Any, bool]] = [(value, decoded, is_field)]
     while waiting:
-        yield (pair := waiting.pop())
+        pair = waiting.pop()
+        yield pair
         before, after, _ = pair
-        old, new = before.__class__, after.__class__
-        if old in KINDS:
+        old_class, new_class = before.__class__, after.__class__
+        if old_class in KINDS:
             continue
         if isinstance(before, SEQUENCES) and isinstance(after, SEQUENCES):
             waiting += zip(cast(Any, before), cast(Any, after), repeat(False))
         elif isinstance(before, SETS) and isinstance(after, SETS):
-            members: Any = (before, after)
-            waiting += zip(*(sorted(side, key=encode) for side in members), repeat(False))
-        elif (parts := _named_parts(before)) and (others := _named_parts(after)):
-            if is_record(old) or is_record(new):
-                waiting += ((parts[name], others[name], True) for name in parts if name in others)
+            # Sets have no order, so pair their members in the order of their encodings.
+            both_sets: Any = (before, after)
+            waiting += zip(*(sorted(side, key=encode) for side in both_sets), repeat(False))
+        elif (old_parts := _named_parts(before)) and (new_parts := _named_parts(after)):
+            if is_record(old_class) or is_record(new_class):
+                waiting += (
+                    (old_parts[name], new_parts[name], True)
+                    for name in old_parts
+                    if name in new_parts
+                )
             else:
-                waiting += zip(parts.items(), others.items(), repeat(False))
+                waiting += zip(old_parts.items(), new_parts.items(), repeat(False))
 
 
 def _named_parts(value: Any) -> Any:
@@ -261,15 +286,15 @@ def _named_parts(value: Any) -> Any:
 def loss_of(before: Any, after: Any) -> str | None:
     """Describe what a value has lost by conversion to another class, with the remedy. Returns None
     if it has lost nothing."""
-    old, new = before.__class__, after.__class__
-    stored = f"is a {old.__name__}, and would be stored as a {new.__name__}"
-    if is_record(new) and (parts := _named_parts(before)):
-        dropped = [str(name) for name in parts if name not in field_names(new)]
-        if dropped or issubclass(old, new):
+    old_class, new_class = before.__class__, after.__class__
+    stored = f"is a {old_class.__name__}, and would be stored as a {new_class.__name__}"
+    if is_record(new_class) and (parts := _named_parts(before)):
+        dropped = [str(name) for name in parts if name not in field_names(new_class)]
+        if dropped or issubclass(old_class, new_class):
             without = f" without {', '.join(dropped)}" if dropped else ""
-            return f"{stored}{without}: declare `{new.__name__} | {old.__name__}`"
+            return f"{stored}{without}: declare `{new_class.__name__} | {old_class.__name__}`"
     elif has_own_behavior(before):
-        return f"{stored}: declare its own type, or convert it with {new.__name__}()"
+        return f"{stored}: declare its own type, or convert it with {new_class.__name__}()"
     return None
 
 
@@ -277,14 +302,26 @@ def mistake_of(before: object, after: object) -> str | None:
     """Describe how an enum member or a record has become an unrelated one, with the remedy, or
     return None. A class or a member of the same name is no mistake, and neither is a record that
     keeps only some of another's fields."""
-    old, new = type(before), type(after)
+    old_class, new_class = type(before), type(after)
     if isinstance(before, Enum) and isinstance(after, Enum) and not is_namesake(before, after):
-        members = f"{old.__name__}.{before.name} would become {new.__name__}.{after.name}"
-        return f"{members}: use a member of {new.__name__}"
-    are_records = is_record(old) and is_record(new) and _native.ActorBase not in old.__mro__
-    is_related = old.__name__ == new.__name__ or (generic_origin(new) or new) in old.__mro__
-    if are_records and not is_related and set(field_names(old)) == set(field_names(new)):
-        return f"a {old.__name__} would become a {new.__name__}: make a {new.__name__} of it"
+        members = (
+            f"{old_class.__name__}.{before.name} would become {new_class.__name__}.{after.name}"
+        )
+        return f"{members}: use a member of {new_class.__name__}"
+    are_records = (
+        is_record(old_class) and is_record(new_class) and _native.ActorBase not in old_class.__mro__
+    )
+    is_related = (
+        old_class.__name__ == new_class.__name__
+        or (generic_origin(new_class) or new_class) in old_class.__mro__
+    )
+    if (
+        are_records
+        and not is_related
+        and set(field_names(old_class)) == set(field_names(new_class))
+    ):
+        new_name = new_class.__name__
+        return f"a {old_class.__name__} would become a {new_name}: make a {new_name} of it"
     return None
 
 

@@ -10,10 +10,15 @@
  * Invariant: the answer never omits a deviation in the locations that were asked for. It may name one that the
  * message lacks, which only costs time.
  *
- * A *shape* describes a declared type (shape.h). A *location* is the shape of a place that holds a value, such as a
+ * A *shape* describes a declared type (shape.h). A *location* is the shape of something that holds a value, such as a
  * field or a list's item, and its parts are the shapes that the value may have. The walk repeats three steps:
  * `search_location` skips what needs no search, `search_value` finds the shape that the value has, and `search_inside`
  * goes through the locations within that value.
+ * `declared` is the shape of a location, and `shape` that of a value. `kind_of` is not 0 for a plain scalar.
+ *
+ * The bits are OTHER_VALUE (a value may have a class that is not declared), OTHER_RECORD (that value may stand for a
+ * record), OTHER_ATTRIBUTE (a record has more than its fields) and LOCAL_TIME (a datetime is not in UTC). The loops
+ * stop at OTHER_RECORD. That bit always comes with OTHER_VALUE, which says that the message may hide anything.
  */
 #include "local_times.h"
 #include "shape.h"
@@ -48,7 +53,8 @@ static const struct shape *container_like(const struct shape *declared, PyObject
     const struct shape *shape = declared->parts[0].shape;
     if (PyList_CheckExact(value) || PyTuple_CheckExact(value) || PyAnySet_CheckExact(value))
         return is_array(shape->kind) ? shape : NULL;
-    return PyDict_Check(value) && shape->kind == DICT && !is_typed_dict(shape) ? shape : NULL;
+    int are_dicts = PyDict_Check(value) && shape->kind == DICT && !is_typed_dict(shape);
+    return are_dicts ? shape : NULL;
 }
 
 /* Return whether a value is right although it has no shape. That holds for a time of day, and for a subclass of str
@@ -65,7 +71,8 @@ static void search_value(struct search *search, const struct shape *declared, Py
         search->found |= is_in_utc(value) ? 0 : LOCAL_TIME;
         return;
     }
-    if (shape ? shape->kind == LEAF : is_shapeless(declared, value))
+    int is_declared_scalar = shape ? shape->kind == LEAF : is_shapeless(declared, value);
+    if (is_declared_scalar)
         return;
     if (!shape)
         shape = container_like(declared, value);
@@ -107,7 +114,7 @@ static void search_entries(struct search *search, const struct shape *shape, PyO
 static void search_sequence(struct search *search, const struct shape *shape, PyObject *sequence, size_t depth)
 {
     for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && at < Py_SIZE(sequence); at++) {
-        if (shape->kind == TUPLE && at == shape->count) {
+        if (shape->kind == TUPLE && at == shape->count) { /* it has more items than its type */
             search->found |= possible_deviations(shape);
             return;
         }
@@ -133,12 +140,12 @@ static int has_only_fields(const struct shape *shape, PyObject *object)
     PyObject *new_attributes = PyObject_GenericGetDict(object, NULL);
     if (!new_attributes)
         return 0;
-    Py_ssize_t others = PyDict_Size(new_attributes);
+    Py_ssize_t extra_count = PyDict_Size(new_attributes);
     for (Py_ssize_t at = 0; at < shape->count; at++)
         if (!shape->parts[at].offset && PyDict_GetItem(new_attributes, shape->parts[at].name))
-            others--;
+            extra_count--;
     Py_DECREF(new_attributes);
-    return !others;
+    return !extra_count;
 }
 
 static void search_fields(struct search *search, const struct shape *shape, PyObject *object, size_t depth)

@@ -19,11 +19,19 @@ is decided from the object alone, and not from a memory of earlier commands, so 
 replica decides the same. For this purpose, each object with a hook gets a `Baseline` when the
 command first touches it.
 
-Before the rule `values_unchanged`, a rerun's changes were stored, and inner objects ran first.
+A command goes through these steps:
 
-A command goes through these steps: `touch` or `construct` takes a baseline, `settle` reruns the
-hooks of all touched objects, and the commit's check calls `validator`, which reruns any hook that
-is not settled. A rerun is `_check_rerun`, or `_rerun` under the older rule.
+1. `touch` or `construct` takes an object's baseline.
+2. `settle` reruns the hooks of all touched objects. A hook that has passed is *settled*.
+3. The commit's check calls the function that `validator` makes, which reruns any hook that is not
+   settled, and so reports its error.
+
+Old logs must replay as they first ran, so a rerun has three forms. Today's is `_check_rerun`.
+Before the rule `values_unchanged`, a rerun's changes were stored and not refused
+(`_rerun_keeping_changes`). The oldest form is `_rerun_up_to_version_6`.
+
+`hook.computed` has the names of the `init=False` fields. `_native.unlogged(function, argument)`
+makes a call that the undo log does not see.
 """
 
 from collections.abc import Callable
@@ -71,7 +79,9 @@ class Baseline:
 
     def rebase(self, names: list[str]) -> None:
         """Record the current values of the `init=False` fields among `names`."""
-        for name in filter(self.hook.computed.__contains__, names):
+        for name in names:
+            if name not in self.hook.computed:
+                continue
             value = getattr(self.instance, name, None)
             if type(value) in KINDS:
                 self.noted[name] = value
@@ -115,19 +125,19 @@ class HookRuns:
 
     def __init__(self) -> None:
         self.baselines: dict[int, Baseline] = {}
-        """The baseline of each touched object, by its `id`. shared_objects.c does not count these
-        references."""
+        """The baseline of each touched object, by its `id`. A baseline refers to its object, but
+        shared_objects.c does not count that reference when it looks for shared objects."""
         self.running: set[int] = set()
-        """The objects whose hooks are running."""
+        """The `id`s of the objects whose hooks are running."""
 
     def touch(self, instance: object) -> None:
         """Take an object's baseline, if it has none, because it or something inside it may be about
         to change."""
         identity = id(instance)
         if identity not in self.baselines and identity not in self.running:
-            self._note(instance)
+            self._take_baseline(instance)
 
-    def _note(self, instance: object) -> None:
+    def _take_baseline(self, instance: object) -> None:
         """Take the baseline of an object, if its class has a hook. A rollback drops it again."""
         if (hook := hook_of(type(instance))) is not None:
             identity = id(instance)
@@ -147,12 +157,13 @@ class HookRuns:
             result = hook()
         finally:
             self.running.discard(id(instance))
-        self._note(instance)
+        self._take_baseline(instance)
         return result
 
     def settle(self) -> None:
         """Run the hooks of all touched objects, before the commit checks them. An object is reached
-        through its holder, so the inner ones were touched last."""
+        through its holder, so the inner objects were touched last, and the reverse order runs their
+        hooks first. Only older rules let a hook change something, and so need a second pass."""
         baselines = [*reversed(self.baselines.values())]
         for _ in range(PASSES_MAX):
             has_changed = False
@@ -177,7 +188,7 @@ class HookRuns:
         self.running.add(identity)
         try:
             if not RUNNING_ENTRY.rules.values_unchanged:
-                return _rerun(hook, instance, baseline)
+                return _rerun_keeping_changes(hook, instance, baseline)
             _check_rerun(hook, instance, baseline)
             return False
         finally:
@@ -189,20 +200,25 @@ def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> Non
     next run fails in the same way."""
     mark = _native.mark_log()
     try:
-        changed = _run_once(hook, instance, baseline)
-        inner = {id(each): each for each in _native.written_since(mark) if each is not instance}
+        change = _run_once(hook, instance, baseline)
+        other_written = {
+            id(written): written
+            for written in _native.written_since(mark)
+            if written is not instance
+        }
         # No field was reassigned, but the hook has written to other objects. To see whether that
         # has changed them, compare their encodings before and after undoing those writes.
-        if inner and not changed:
-            after = _native.unlogged(_fingerprints, inner)
+        if other_written and not change:
+            encodings_after = _native.unlogged(_fingerprints, other_written)
             _native.undo_since(mark)
-            changed = _changes_in_place(instance, inner, after)
-            # The hook may compute attributes that are not fields.
+            change = _changes_in_place(instance, other_written, encodings_after)
+            # Run the hook once more, since the undo has also taken back the attributes that it
+            # computes and that are not fields.
             _run_once(hook, instance, baseline)
-        if changed:
+        if change:
             raise TypeError(
                 f"{hook.function.__qualname__} runs again after each command, and would change "
-                f"{changed}. {HANDLER_REMEDY}"
+                f"{change}. {HANDLER_REMEDY}"
             )
     except Exception:
         _native.undo_since(mark)
@@ -218,12 +234,12 @@ def _run_once(hook: Hook, instance: object, baseline: Baseline | None) -> str:
     _check_attributes(hook, instance)
     for name, old in changed.items():
         new = getattr(instance, name, None)
-        if not _native.unlogged(partial(_is_same, old), new):
+        if not _native.unlogged(partial(_is_stored_alike, old), new):
             return f"{name} from {shown(old)} to {shown(new)}"
     return ""
 
 
-def _is_same(old: object, new: object) -> bool:
+def _is_stored_alike(old: object, new: object) -> bool:
     """Return whether two unequal values would be stored alike, such as two NaNs, or records that do
     not compare their fields."""
     is_alike = old.__class__ is new.__class__ or all(isinstance(v, SEQUENCES) for v in (old, new))
@@ -231,22 +247,29 @@ def _is_same(old: object, new: object) -> bool:
 
 
 def _fingerprints(objects: dict[int, object]) -> dict[int, bytes | None]:
-    return {identity: _fingerprint(each) for identity, each in objects.items()}
+    return {identity: _fingerprint(value) for identity, value in objects.items()}
 
 
 def _changes_in_place(
-    instance: object, inner: dict[int, object], after: dict[int, bytes | None]
+    instance: object, other_written: dict[int, object], encodings_after: dict[int, bytes | None]
 ) -> str:
-    """Name the first field that the hook has changed in place, or return "". The hook's writes to
-    the `inner` objects have been undone, and `after` has their encodings from before that."""
-    before = _native.unlogged(_fingerprints, inner)
-    differing = {identity for identity in inner if before[identity] != after[identity]}
+    """Name the first field that the hook has changed in place, or return "".
+
+    `other_written` has the objects besides `instance` that the hook has written to, by `id`. Those
+    writes have been undone, and `encodings_after` has the encodings that the hook had left.
+    """
+    encodings_before = _native.unlogged(_fingerprints, other_written)
+    differing = {
+        identity
+        for identity in other_written
+        if encodings_before[identity] != encodings_after[identity]
+    }
     for name in field_names(type(instance)) if differing else ():
         if _native.unlogged(partial(_holds_any, differing), getattr(instance, name, None)):
             return name
-    if any(isinstance(inner[identity], _native.ActorBase) for identity in differing):
+    if any(isinstance(other_written[identity], _native.ActorBase) for identity in differing):
         return "an actor"
-    if any(_native.is_in_state(inner[identity]) for identity in differing):
+    if any(_native.is_in_state(other_written[identity]) for identity in differing):
         return "another part of the state"
     return ""  # The hook has written only to objects of its own.
 
@@ -264,10 +287,10 @@ def _holds_any(identities: set[int], value: Any) -> bool:
     return any(_holds_any(identities, part) for part in parts)
 
 
-def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
+def _rerun_keeping_changes(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
     """Run a hook, keep its changes, and return whether there were any. Raises TypeError if a
     second run changes something too."""
-    for is_repeated in (False, True):
+    for is_second_run in (False, True):
         before = hook.values(instance)
         sizes = _sizes(before)
         hook.function(instance)
@@ -275,9 +298,10 @@ def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
         _check_attributes(hook, instance)
         if baseline is not None and changed:
             _native.unlogged(baseline.rebase, [*changed])
-        # The run has changed nothing. If it was the second run, the first has changed something.
-        if not changed and sizes == (sizes and _sizes(before)):
-            return is_repeated
+        # Stop once a run neither assigns a field nor resizes a container. A second run happens only
+        # if the first has changed something.
+        if not changed and (not sizes or sizes == _sizes(before)):
+            return is_second_run
     raise _never_settles(hook)
 
 
@@ -364,6 +388,6 @@ def validator(cls: type, is_state: bool) -> Callable[[Any], None] | None:
         elif (runs := _native.hook_runs()) is not None:
             runs.rerun(hook, instance)
         else:
-            _rerun(hook, instance, None)
+            _rerun_keeping_changes(hook, instance, None)
 
     return validate

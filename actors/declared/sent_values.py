@@ -10,6 +10,11 @@ The arguments would arrive as two other members, without an error. So the sender
 message, and compares the result with what it was given. That is slow, but rarely needed. The
 encoder in C accepts only the declared classes, so clients and handlers check only the messages
 that it has declined.
+
+A class's *shape* describes its declared types to C (shapes.py). `shape.deviations(message)` is a
+quick search that returns a bit set. OTHER_VALUE says that a value may have another class than the
+declared one, OTHER_ATTRIBUTE that a record has more than its fields, and LOCAL_TIME that a datetime
+is not in UTC.
 """
 
 from collections.abc import Callable
@@ -119,7 +124,8 @@ def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeE
 
 
 def refuse_unreadable(box: object) -> None:
-    """Raise TypeError if a reply whose class has no shape would not arrive, or would be mistaken."""
+    """Raise TypeError if a reply whose class has no shape would not arrive, or would be mistaken.
+    `box` is the message that wraps the reply."""
     if encoded_in_c(box, output_form):
         return
     try:

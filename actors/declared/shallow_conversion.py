@@ -45,7 +45,7 @@ def target_for(
     """Describe the conversion to a container type, or return None if there is none."""
     cls: Any = class_of_values(info)
     build = info.collection.build if isinstance(info, DequeType | MappingType) else cls
-    lengths = range(1 << 62)
+    lengths = range(1 << 62)  # Any length.
     if isinstance(info, inspect.TupleType):
         lengths = range(len(info.item_types), len(info.item_types) + 1)
         build = partial(tuple.__new__, info.cls) if isinstance(info, NamedTupleType) else tuple
@@ -63,17 +63,18 @@ def target_for(
 
 
 def shallow_first(
-    convert: Callable[[Any], Any], targets: Sequence[Target], is_on: Callable[[], bool]
+    convert: Callable[[Any], Any], targets: Sequence[Target], may_share: Callable[[], bool]
 ) -> Callable[[Any], Any]:
-    """Wrap `convert`, so that a container which fits one of the targets keeps its items. `is_on`
-    says whether the running command may store shared objects at all."""
+    """Wrap `convert`, so that a container which fits one of the targets keeps its items.
+    `may_share` says whether the running command may store shared objects at all."""
 
     def convert_shallowly(value: Any) -> Any:
         cls = value.__class__
         for target in targets:
             if cls not in target.sources or len(value) not in target.lengths:
                 continue
-            if cls is FieldDefaults or (target.holds_objects() and is_on()):
+            # Items without an identity or a class of their own lose nothing by being copied.
+            if cls is FieldDefaults or (target.holds_objects() and may_share()):
                 return target.build(dict(value.items()) if cls is Table else value)
         return convert(value)
 

@@ -13,8 +13,11 @@
  * A *location* is the shape of something that holds a value, such as a field, and its `parts` are the shapes of the
  * values that it may hold. To *adopt* a value is to make it a part of the state, which tracks its containers
  * (adopt_value.c). An actor is a *tree* of declared values, or a *graph*, whose objects may be shared or
- * undeclared, and have its *owner* number (graph.h). Most methods of `Shape` only pass their arguments on; the
- * table `methods` at the end describes them.
+ * undeclared. All objects of a graph carry the same *owner* number, and those of a tree have none (graph.h).
+ *
+ * The file has three parts. "Tracked classes" makes the subclasses and swaps them in. "Lookups" finds the shape of a
+ * class or of a value. "The methods of Shape" mostly pass their arguments on to check_value.c, adopt_value.c and
+ * deviations.c; the table `methods` at the end describes them.
  */
 #include "graph.h"
 
@@ -85,22 +88,24 @@ static void move_attributes_out(PyObject *container)
     Py_DECREF(new_dict);
 }
 
-void set_class(PyObject *container, PyTypeObject *type)
+void set_class(PyObject *container, PyTypeObject *to_class)
 {
-    PyTypeObject *before = Py_TYPE(container);
-    if (before->tp_flags & Py_TPFLAGS_INLINE_VALUES && before != type && (is_tracked(container) || type->tp_getset == tracked_attributes))
+    PyTypeObject *from_class = Py_TYPE(container);
+    int becomes_tracked = to_class->tp_getset == tracked_attributes; /* the test that `is_tracked` makes */
+    int has_inline_attributes = (from_class->tp_flags & Py_TPFLAGS_INLINE_VALUES) != 0;
+    if (has_inline_attributes && from_class != to_class && (is_tracked(container) || becomes_tracked))
         move_attributes_out(container);
-    if (PyType_GetFlags(type) & Py_TPFLAGS_HEAPTYPE)
-        Py_INCREF((PyObject *)type);
+    if (PyType_GetFlags(to_class) & Py_TPFLAGS_HEAPTYPE)
+        Py_INCREF((PyObject *)to_class);
     if (PyDict_Check(container) && is_tracked(container))
         forget_key_order(container);
     else if (PySet_Check(container) && is_tracked(container))
         forget_set_orders(container);
-    if (owner_number(container) && is_tracked(container) && type->tp_getset != tracked_attributes)
+    if (owner_number(container) && is_tracked(container) && !becomes_tracked)
         forget_object(container);
-    Py_SET_TYPE(container, type);
-    if (PyType_GetFlags(before) & Py_TPFLAGS_HEAPTYPE)
-        Py_DECREF((PyObject *)before);
+    Py_SET_TYPE(container, to_class);
+    if (PyType_GetFlags(from_class) & Py_TPFLAGS_HEAPTYPE)
+        Py_DECREF((PyObject *)from_class);
 }
 
 /* Lookups */
@@ -109,7 +114,10 @@ struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
 {
     struct shape *shape = (struct shape *)PyDict_GetItem(log->classes, (PyObject *)type);
     if (!shape && log->undeclared_dict) {
-        PyObject *undeclared = PyDict_GetItem(log->undeclared_dict->parts[0].shape->undeclared_shapes, (PyObject *)type);
+        /* The class is not declared. The keys of an undeclared dict are an undeclared location, and such a location
+         * has the map from other classes to their shapes. */
+        const struct shape *location = log->undeclared_dict->parts[0].shape;
+        PyObject *undeclared = PyDict_GetItem(location->undeclared_shapes, (PyObject *)type);
         if (undeclared && undeclared != Py_None && ((struct shape *)undeclared)->kind == OBJECT)
             shape = (struct shape *)undeclared;
     }
@@ -128,11 +136,13 @@ struct shape *find_shape_for(const struct shape *declared, PyObject *value)
     Py_ssize_t count = active_log && !active_log->keeps_graphs ? declared->declared_count : declared->count;
     for (Py_ssize_t at = 0; at < count; at++) {
         struct shape *shape = declared->parts[at].shape;
+        /* CONSTANT marks an object of the app's modules, which the state may refer to only by name. */
         if (shape->traits & IS_UNDECLARED && owner_number(value) == CONSTANT)
             return NULL;
         /* The value must have the part's class, or be a container of that class that any shape tracks. */
-        if (shape->type != type && shape->tracked != type &&
-            !(shape->tracked && is_tracked(value) && shape_of(value)->type == shape->type))
+        int has_class = shape->type == type || shape->tracked == type ||
+                        (shape->tracked && is_tracked(value) && shape_of(value)->type == shape->type);
+        if (!has_class)
             continue;
         /* the `function` of a Literal's leaf is the set of its values */
         if (shape->kind != LEAF || !shape->function || PySet_Contains(shape->function, value) == 1)
@@ -160,16 +170,19 @@ int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value)
 
 /* The methods of Shape */
 
-/* Fill a part from a `Part` of definitions.py. */
+/* Fill a part from a `Part` of definitions.py: (shape, the field's name, the class that has its slot or None). */
 static int read_part(struct part *part, PyObject *description)
 {
-    PyObject *owner;
-    if (!PyArg_ParseTuple(description, "O!UO", shape_type, &part->shape, &part->name, &owner))
+    PyObject *slot_class;
+    if (!PyArg_ParseTuple(description, "O!UO", shape_type, &part->shape, &part->name, &slot_class))
         return 0;
-    if (owner == Py_None)
+    if (slot_class == Py_None)
         return 1;
     const char *name = PyUnicode_AsUTF8AndSize(part->name, NULL);
-    return name && (part->offset = slot_offset((PyTypeObject *)owner, name)) != 0;
+    if (!name)
+        return 0;
+    part->offset = slot_offset((PyTypeObject *)slot_class, name);
+    return part->offset != 0;
 }
 
 /* Define a shape. This is separate from creating it, since the shape of a recursive class has to refer to itself. */
@@ -182,7 +195,7 @@ static PyObject *shape_define(PyObject *object, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "iIOOnnO!", &self->kind, &self->holds, &type, &function, &self->length_min,
                           &self->length_max, &PyTuple_Type, &parts))
         return NULL;
-    self->owned = Py_NewRef(arguments);
+    self->owned = Py_NewRef(arguments); /* this keeps alive all that the shape borrows from them */
     self->type = PyType_Check(type) ? (PyTypeObject *)type : NULL;
     self->function = function == Py_None ? NULL : function;
     if (!(self->parts = calloc((size_t)PyTuple_Size(parts) + 1, sizeof *self->parts)))
@@ -193,12 +206,16 @@ static PyObject *shape_define(PyObject *object, PyObject *arguments)
             return NULL;
     }
     self->declared_count = self->count;
-    if (self->kind != LIST && self->kind != DICT && self->kind != SET && self->kind != DEQUE)
+    if (self->kind == LIST)
+        self->tracked = (PyTypeObject *)new_list_class(self);
+    else if (self->kind == DICT)
+        self->tracked = (PyTypeObject *)new_dict_class(self);
+    else if (self->kind == SET)
+        self->tracked = (PyTypeObject *)new_set_class(self);
+    else if (self->kind == DEQUE)
+        self->tracked = (PyTypeObject *)new_deque_class(self);
+    else
         Py_RETURN_NONE;
-    self->tracked = (PyTypeObject *)(self->kind == LIST   ? new_list_class(self)
-                                     : self->kind == DICT ? new_dict_class(self)
-                                     : self->kind == SET  ? new_set_class(self)
-                                                          : new_deque_class(self));
     return Py_XNewRef((PyObject *)self->tracked);
 }
 
@@ -218,7 +235,7 @@ static PyObject *shape_constrain(PyObject *object, PyObject *constraint)
 }
 
 /* Make a location undeclared. `shapes` maps any class to its shape. */
-static int undeclared_location(struct shape *self, PyObject *shapes)
+static int make_undeclared(struct shape *self, PyObject *shapes)
 {
     if (self->undeclared_shapes) {
         PyErr_SetString(PyExc_ValueError, "the place is undeclared already");
@@ -233,26 +250,29 @@ static int undeclared_location(struct shape *self, PyObject *shapes)
     return 1;
 }
 
+/* Set the members that only some shapes have (shape.h). `guarded_field` is the index of a field that the record's hook
+ * or validator sees. */
 static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *named)
 {
     static char *parameters[] = {"traits", "undeclared_shapes", "undeclared_dict", "declared_count", "guarded_field", "factory", NULL};
     struct shape *self = (struct shape *)object;
     PyObject *undeclared_shapes = NULL, *undeclared_dict = NULL, *factory = NULL;
     unsigned int traits = 0;
-    Py_ssize_t declared_count = self->declared_count, guarded = -1;
+    Py_ssize_t declared_count = self->declared_count, guarded_field = -1;
     if (!PyArg_ParseTupleAndKeywords(arguments, named, "|$IO!O!nnO", parameters, &traits, &PyDict_Type, &undeclared_shapes, shape_type,
-                                     &undeclared_dict, &declared_count, &guarded, &factory))
+                                     &undeclared_dict, &declared_count, &guarded_field, &factory))
         return NULL;
-    if (declared_count < 0 || declared_count > self->count || guarded >= self->count)
+    if (declared_count < 0 || declared_count > self->count || guarded_field >= self->count)
         return PyErr_Format(PyExc_ValueError, "the shape has no such part");
     self->traits |= traits;
     self->declared_count = declared_count;
-    if (guarded >= 0)
-        self->parts[guarded].is_guarded = 1;
+    if (guarded_field >= 0)
+        self->parts[guarded_field].is_guarded = 1;
     if (factory)
         Py_XSETREF(self->factory, Py_NewRef(factory));
-    if (undeclared_shapes && !undeclared_location(self, undeclared_shapes))
+    if (undeclared_shapes && !make_undeclared(self, undeclared_shapes))
         return NULL;
+    /* The shape of an undeclared dict is its own `undeclared_dict`, and that reference is not counted. */
     if (undeclared_dict && undeclared_dict != object)
         Py_INCREF(undeclared_dict);
     if (undeclared_dict)
@@ -260,7 +280,8 @@ static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *n
     Py_RETURN_NONE;
 }
 
-static int is_instance(const struct shape *self, PyObject *object)
+/* Return 1 if the object has exactly the shape's class, and otherwise 0 with a TypeError. */
+static int require_instance(const struct shape *self, PyObject *object)
 {
     if (self->kind == OBJECT && Py_TYPE(object) == self->type)
         return 1;
@@ -275,7 +296,7 @@ static PyObject *shape_check(PyObject *object, PyObject *arguments)
     PyObject *value;
     if (!PyArg_ParseTuple(arguments, "O|O!", &value, &PyList_Type, &check.path))
         return NULL;
-    int is_valid = (self->kind == LOCATION || is_instance(self, value)) && check_root(&check, self, value);
+    int is_valid = (self->kind == LOCATION || require_instance(self, value)) && check_root(&check, self, value);
     return is_valid ? PyLong_FromSize_t(check.height) : NULL;
 }
 
@@ -299,6 +320,7 @@ static PyObject *shape_deviations_of_checked(PyObject *object, PyObject *message
     return deviations_in(object, message, HAS_RECORDS | HAS_DATETIMES);
 }
 
+/* Adopt the fields of an actor. With `is_graph`, an actor that has no owner number yet becomes a graph. */
 static int adopt_actor(const struct shape *shape, PyObject *instance, int is_graph)
 {
     if (is_graph && !owner_number(instance))
@@ -307,18 +329,20 @@ static int adopt_actor(const struct shape *shape, PyObject *instance, int is_gra
     adoption.owner = owner_number(instance);
     for (Py_ssize_t at = 0; done && at < shape->count; at++)
         done = adopt_field(instance, &shape->parts[at], 0);
-    return adoption.owner ? end_adoption(done && adopt_waiting()) : done;
+    if (!adoption.owner) /* a tree */
+        return done;
+    return end_adoption(done && adopt_waiting());
 }
 
 PyObject *shape_adopt(PyObject *object, PyObject *instance)
 {
     struct shape *self = (struct shape *)object;
-    if (!is_instance(self, instance))
+    if (!require_instance(self, instance))
         return NULL;
     struct undo_log *log = active_log;
-    active_log = NULL;
+    active_log = NULL; /* the writes of an adoption are not logged */
     int may_be_graph = log ? log->keeps_graphs : (self->flags & HAS_UNDECLARED) != 0;
-    int is_graph = may_be_graph && !owner_number(instance) ? begins_as_graph(self, instance) : 0;
+    int is_graph = may_be_graph && !owner_number(instance) ? begins_as_graph(self, instance) : 0; /* -1 for an error */
     int done = is_graph >= 0 && adopt_actor(self, instance, is_graph);
     active_log = log;
     return done ? Py_NewRef(Py_None) : NULL;
@@ -326,15 +350,15 @@ PyObject *shape_adopt(PyObject *object, PyObject *instance)
 
 /* Make an actor a graph after it was read from a serialized graph, or converted by a release. `is_unshared` says
  * that nothing else refers to its objects, so that none has to be copied. */
-static PyObject *adopt_read(struct shape *self, PyObject *instance, int is_unshared)
+static PyObject *adopt_decoded_graph(struct shape *self, PyObject *instance, int is_unshared)
 {
-    if (!is_instance(self, instance))
+    if (!require_instance(self, instance))
         return NULL;
     struct undo_log *log = active_log;
     active_log = NULL;
     adoption.is_loading = is_unshared;
-    owner_id owner = owner_number(instance); /* an early copy has one */
-    adoption.keeps_serials = 1;
+    owner_id owner = owner_number(instance); /* an actor that a release has copied in advance has one already */
+    adoption.keeps_serials = 1; /* the objects keep their serial numbers (serials.c) */
     int done = adopt_as_graph(self, instance, owner ? owner : new_owner()) && adopt_new_keys();
     int has_unnumbered = adoption.has_unnumbered;
     done = end_adoption(done) && complete_serials(self, instance, has_unnumbered);
@@ -342,9 +366,9 @@ static PyObject *adopt_read(struct shape *self, PyObject *instance, int is_unsha
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *shape_adopt_loaded(PyObject *object, PyObject *instance) { return adopt_read((struct shape *)object, instance, 1); }
+static PyObject *shape_adopt_loaded(PyObject *object, PyObject *instance) { return adopt_decoded_graph((struct shape *)object, instance, 1); }
 
-static PyObject *shape_adopt_anew(PyObject *object, PyObject *instance) { return adopt_read((struct shape *)object, instance, 0); }
+static PyObject *shape_adopt_anew(PyObject *object, PyObject *instance) { return adopt_decoded_graph((struct shape *)object, instance, 0); }
 
 static PyObject *shape_check_graph(PyObject *object, PyObject *arguments)
 {
@@ -354,14 +378,15 @@ static PyObject *shape_check_graph(PyObject *object, PyObject *arguments)
     PyObject *instance;
     if (!PyArg_ParseTuple(arguments, "OO!", &instance, &PyList_Type, &check.path))
         return NULL;
-    int is_valid = is_instance(self, instance) && check_object(&check, self, instance, 0);
+    int is_valid = require_instance(self, instance) && check_object(&check, self, instance, 0);
     free_objects(&graph.seen);
     return is_valid ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Raise for a *conflict*: a shared object whose identity a restart would not preserve (conflict_search.c). */
 static PyObject *shape_check_conflicts(PyObject *object, PyObject *instance)
 {
-    if (!is_instance((struct shape *)object, instance))
+    if (!require_instance((struct shape *)object, instance))
         return NULL;
     PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), object, instance);
     int done = new_actors && check_conflicts(new_actors);
@@ -371,7 +396,7 @@ static PyObject *shape_check_conflicts(PyObject *object, PyObject *instance)
 
 static PyObject *shape_needs_graph_format(PyObject *object, PyObject *instance)
 {
-    int result = is_instance((struct shape *)object, instance) ? needs_graph_format((struct shape *)object, instance) : -1;
+    int result = require_instance((struct shape *)object, instance) ? needs_graph_format((struct shape *)object, instance) : -1;
     return result < 0 ? NULL : PyBool_FromLong(result);
 }
 
@@ -382,23 +407,27 @@ static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
     if (!PyObject_TypeCheck(instances, table_type))
         return PyErr_Format(PyExc_TypeError, "it takes a Table");
     const struct hash_table *items = items_of(instances);
-    PyObject *new_wrong = PyList_New(0);
-    for (uint32_t at = items->first; new_wrong && at < items->end; at++) {
+    PyObject *new_wrong_keys = PyList_New(0);
+    for (uint32_t at = items->first; new_wrong_keys && at < items->end; at++) {
         struct check check = {.validates = 1, .is_whole = 1};
-        PyObject *instance = object_in(items->records[at].value), *new_done = NULL;
+        PyObject *instance = object_in(items->records[at].value);
         if (!instance)
             continue;
-        if (is_instance((struct shape *)object, instance) && check_root(&check, (struct shape *)object, instance)) {
-            new_done = shape_adopt(object, instance);
-        } else if (ignore_wrong_value() && (new_done = key_object(&items->records[at].key)) &&
-                   PyList_Append(new_wrong, new_done) < 0) {
-            Py_CLEAR(new_done);
+        if (require_instance((struct shape *)object, instance) && check_root(&check, (struct shape *)object, instance)) {
+            PyObject *new_none = shape_adopt(object, instance);
+            if (!new_none)
+                Py_CLEAR(new_wrong_keys);
+            Py_XDECREF(new_none);
+        } else if (ignore_wrong_value()) {
+            PyObject *new_key = key_object(&items->records[at].key);
+            if (!new_key || PyList_Append(new_wrong_keys, new_key) < 0)
+                Py_CLEAR(new_wrong_keys);
+            Py_XDECREF(new_key);
+        } else {
+            Py_CLEAR(new_wrong_keys);
         }
-        if (!new_done)
-            Py_CLEAR(new_wrong);
-        Py_XDECREF(new_done);
     }
-    return new_wrong;
+    return new_wrong_keys;
 }
 
 /* Start or stop tracking an actor's containers. A release stops it for a tree whose containers pass to the next
@@ -406,10 +435,13 @@ static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
  * copy. A graph without an owner number was not read, and is adopted now. */
 static int track_actor(const struct shape *shape, PyObject *instance, int tracks)
 {
-    int is_graph = owner_number(instance) || shape->flags & HAS_UNDECLARED ? needs_graph_format(shape, instance) : 0;
+    int may_be_graph = owner_number(instance) || shape->flags & HAS_UNDECLARED;
+    int is_graph = may_be_graph ? needs_graph_format(shape, instance) : 0;
+    if (is_graph < 0)
+        return 0;
     if (!is_graph)
         return set_tracking(shape, instance, tracks, 0);
-    return is_graph > 0 && (owner_number(instance) || adopt_whole(shape, instance));
+    return owner_number(instance) || adopt_whole(shape, instance);
 }
 
 static PyObject *shape_track(PyObject *object, PyObject *arguments)
@@ -422,7 +454,7 @@ static PyObject *shape_track(PyObject *object, PyObject *arguments)
     const struct hash_table *items = items_of(instances);
     for (uint32_t at = items->first; self->flags & (HAS_CONTAINERS | HAS_UNDECLARED) && at < items->end; at++) {
         PyObject *instance = object_in(items->records[at].value);
-        if (instance && !(is_instance(self, instance) && track_actor(self, instance, tracks)))
+        if (instance && !(require_instance(self, instance) && track_actor(self, instance, tracks)))
             return NULL;
     }
     Py_RETURN_NONE;
@@ -444,7 +476,7 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
 
 /* Free a shape. Shapes have no `tp_clear`, since clearing the classes breaks their cycles. The garbage collector may
  * thus free a shape before its containers, so freeing a container must never read its shape. */
-static void shape_end(PyObject *object)
+static void shape_dealloc(PyObject *object)
 {
     struct shape *self = (struct shape *)object;
     PyObject_GC_UnTrack(object);
@@ -483,10 +515,10 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
-static PyType_Slot parts[] = {
+static PyType_Slot shape_slots[] = {
     {Py_tp_doc, "A declared type."},
     {Py_tp_new, PyType_GenericNew},
-    {Py_tp_dealloc, shape_end},
+    {Py_tp_dealloc, shape_dealloc},
     {Py_tp_traverse, shape_traverse},
     {Py_tp_methods, methods},
     {0, NULL},
@@ -497,5 +529,5 @@ PyType_Spec shape_spec = {
     .name = "leftfold.actors._native.Shape",
     .basicsize = sizeof(struct shape),
     .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE,
-    .slots = parts,
+    .slots = shape_slots,
 };

@@ -21,6 +21,15 @@ A *part* is (shape, the field's name or "", the class that has the field's slot 
 *tracked* if its writes go into the undo log. An *undeclared* location takes values of any class
 (fields/open_hints.py). An actor is stored as a *tree* of declared values, or else as a *graph*, in
 which objects may be shared or undeclared (graph.h).
+
+A *record* is an instance of a dataclass or an attrs class, and its *hook* is its `__post_init__`.
+A *choice* is one alternative of a union, with its constraints. `info` is always msgspec's
+description of a type. A shape's *flags* mostly describe all that is inside it, and its *traits*
+only the shape itself (shape.h).
+
+`Shapes` has its public questions and checks first, then the methods that make shapes, from
+`_location` on. The functions after it set up the process, turn descriptions back into type hints
+(`hint_of`), and make a field tracked (`track_field`).
 """
 
 from collections import Counter, deque
@@ -108,7 +117,10 @@ class Shapes:
         *,
         admits_subclasses: bool = False,
     ) -> None:
-        """Make the shapes. If the classes are an App's actors, `names` are that App's names."""
+        """Make the shapes. If the classes are an App's actors, `names` are that App's names, under
+        which undeclared values are stored. Without `names`, as for a message, no location is
+        undeclared. With `admits_subclasses`, a location for a record class also takes the app's
+        subclasses of it."""
         self.classes: dict[type, Shape] = {}
         self.has_constraints = self.has_undeclared_locations = self.has_undeclared_sets = False
         self._names = names
@@ -173,11 +185,14 @@ class Shapes:
     def is_open(self, actor: type, field: str) -> bool:
         """Return whether a field has an undeclared location, at any depth."""
         location = next(location for location, name, _ in self._fields[actor] if name == field)
-        # `_note_undeclared` has given such a location exactly these flags, and no parts.
         return holds_undeclared(actor) and any(
-            self._flags[each] == UNDECLARED_FLAGS and not self._inside[each]
-            for each in (location, *self._below(location))
+            self._is_undeclared(shape) for shape in (location, *self._below(location))
         )
+
+    def _is_undeclared(self, shape: Shape) -> bool:
+        """Return whether undeclared_shapes.py has made this shape. `_note_undeclared` gives such a
+        shape exactly these flags, and no parts."""
+        return self._flags[shape] == UNDECLARED_FLAGS and not self._inside[shape]
 
     def has_identity(self, cls: type) -> bool:
         """Return whether an instance of a declared class is stored once, however many references it
@@ -188,7 +203,9 @@ class Shapes:
         """Return whether a hook or a default may leave a value of another type than the declared
         one in a decoded actor."""
         inside = {self.classes[actor], *self._below(self.classes[actor])}
-        return not inside.isdisjoint(self._converted) or any(
+        if inside & self._converted:
+            return True
+        return any(
             hook_of(cls) or any(map(has_own_behavior, defaults_of(cls).values()))
             for cls, shape in self.classes.items()
             if shape in inside
@@ -207,14 +224,14 @@ class Shapes:
 
     def check_defaults(self, actor: type) -> None:
         """Refuse an actor class whose actors would start with an invalid value."""
-        for declared, name, _ in self._fields[actor]:
+        for location, name, _ in self._fields[actor]:
             default = attrs.fields_dict(actor)[name].default
             factory = getattr(default, "factory", None)
             if default is attrs.NOTHING or not isinstance(factory, DefaultValue | None):
                 continue  # The value is made in a command, whose commit checks it.
             value = default if factory is None else factory.original
             try:
-                declared.check(value)
+                location.check(value)
             except Exception as error:
                 if _has_declared_type(actor, name, value):
                     raise DefinitionError(
@@ -236,13 +253,13 @@ class Shapes:
     def check_holds_no_actors(self) -> None:
         """Refuse a field for a plain actor. It would get a copy, on which calls have no effect."""
         for cls, fields in self._fields.items():
-            for declared, name, _ in fields:
-                inside = self._below(declared)
-                for other, shape in self.classes.items():
-                    if shape in inside and issubclass(other, _native.ActorBase):
+            for location, name, _ in fields:
+                inside = self._below(location)
+                for held_class, shape in self.classes.items():
+                    if shape in inside and issubclass(held_class, _native.ActorBase):
                         raise DefinitionError(
                             f"{cls.__qualname__}.{name}: the state cannot hold an actor; store its "
-                            f"key, and get it with {other.__qualname__}.at(key)"
+                            f"key, and get it with {held_class.__qualname__}.at(key)"
                         )
 
     def track_fields(self) -> None:
@@ -250,16 +267,16 @@ class Shapes:
         if self._names is not None:
             self._prepare_own_code()  # A class may be defined below the App.
         if self.has_undeclared_locations:
-            _ = self.names.inner_functions
+            _ = self.names.inner_functions  # Reading this cached property computes it now.
         for cls, fields in self._fields.items():
-            for declared, name, owner in fields:
+            for location, name, owner in fields:
                 reads = Reads.NEVER
-                if self._flags[declared] & IS_MUTABLE and is_validated(cls, name):
+                if self._flags[location] & IS_MUTABLE and is_validated(cls, name):
                     reads = Reads.ALWAYS
-                elif self._flags[declared] & IS_MUTABLE and may_be_validated_by_others(cls):
+                elif self._flags[location] & IS_MUTABLE and may_be_validated_by_others(cls):
                     reads = Reads.WITH_HOOK_RUNS
                 track_field(cls, name, owner, reads)
-            if cls.__dictoffset__:
+            if cls.__dictoffset__:  # Its instances have a `__dict__`.
                 setter = _native.track_instance_dicts(cls, is_undeclared, check_attributes)
                 if cls.__setattr__ is object.__setattr__:
                     cls.__setattr__ = setter
@@ -291,9 +308,10 @@ class Shapes:
     def _location(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
         """Return the shape of a location of this type. `is_field` is false for an item or a key.
 
-        Each alternative of the type ends up in one of three places. A plain scalar becomes a bit of
-        `holds`. A class, a container or a Literal becomes a part. A scalar with a limit or a time
-        zone gets neither, so that each of its values takes the function `convert`.
+        Each choice of the type is handled in one of three ways. A plain scalar becomes a bit of
+        `holds`, the set of scalar classes that need no check. A class, a container or a Literal
+        becomes a part. A scalar with a limit or a time zone gets neither, so that each of its
+        values goes through the function `convert`.
         """
         hint = hint_of(info)
         key = Kind.LOCATION, hint, is_field, zones_needed(info)
@@ -302,29 +320,27 @@ class Shapes:
         choices = members(info)
         if self._names is not None and isinstance(choices[0].info, inspect.AnyType):
             return self._known.setdefault(key, self._undeclared_location(info))
-        declared = self._known[key] = Shape()
-        holds, values = 0, list[Shape]()
-        containers: list[tuple[inspect.Type, Shape]] = []
+        location = self._known[key] = Shape()
+        holds, value_shapes = 0, list[Shape]()
+        shapes_by_type: list[tuple[inspect.Type, Shape]] = []
         if any(constraints.tests for choice in choices for constraints in choice.constraints):
-            declared.constrain(StateCheck(choices))
+            location.constrain(StateCheck(choices))
             self.has_constraints = True
         for choice in choices:
-            member, cls = choice.info, scalar_class(choice.info)
-            has_zone = isinstance(member, inspect.DateTimeType | inspect.TimeType | ZoneType)
-            if has_zone or (cls is not None and limits_of(member)):
+            choice_type, cls = choice.info, scalar_class(choice.info)
+            has_zone = isinstance(choice_type, inspect.DateTimeType | inspect.TimeType | ZoneType)
+            if has_zone or (cls is not None and limits_of(choice_type)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
                 holds |= KINDS[cls]
-            elif isinstance(member, inspect.LiteralType):
-                for kind in dict.fromkeys(map(type, member.values)):
-                    allowed = frozenset(value for value in member.values if type(value) is kind)
-                    values.append(self._define(Shape(), Kind.LEAF, kind, holds=1, function=allowed))
+            elif isinstance(choice_type, inspect.LiteralType):
+                value_shapes += self._literal_leaves(choice_type)
             else:
-                values.append(self._value(member, choice))
-                containers.append((member, values[-1]))
+                value_shapes.append(self._value(choice_type, choice))
+                shapes_by_type.append((choice_type, value_shapes[-1]))
         subclasses = self._subclasses(choices)
-        parts: list[Part] = [(value, "", None) for value in (*values, *subclasses)]
-        moment = MOMENT if takes_moments(hint) else None
+        parts: list[Part] = [(value, "", None) for value in (*value_shapes, *subclasses)]
+        datetime_class = MOMENT if takes_moments(hint) else None
         takes_floats = holds & KINDS[float] and not holds & KINDS[int]
         needs_zone = any(getattr(choice.info, "tz", None) for choice in choices)
         convert = converter(
@@ -333,23 +349,34 @@ class Shapes:
             is_field=is_field,
             makes_floats=bool(takes_floats),
             needs_zone=needs_zone,
-            location=declared,
+            location=location,
         )
         if self._names is not None:
-            found = (
-                target_for(each, is_field, partial(self._holds_objects, shape))
-                for each, shape in containers
+            # Convert a container without copying its items, where those may be shared.
+            targets = (
+                target_for(value_type, is_field, partial(self._holds_objects, shape))
+                for value_type, shape in shapes_by_type
             )
-            convert = shallow_first(convert, [*filter(None, found)], self._keeps_graphs)
-        self._define(declared, Kind.LOCATION, moment, parts, holds, convert)
+            convert = shallow_first(convert, [*filter(None, targets)], self._keeps_graphs)
+        self._define(location, Kind.LOCATION, datetime_class, parts, holds, convert)
         if any(isinstance(choice.info, inspect.DateTimeType) for choice in choices):
-            self._flags[declared] |= HAS_DATETIMES
+            self._flags[location] |= HAS_DATETIMES
         if subclasses:
-            declared.extend(declared_count=len(values))
-            self._flags[declared] |= HAS_UNDECLARED | NEEDS_OWNER
-        return declared
+            location.extend(declared_count=len(value_shapes))
+            self._flags[location] |= HAS_UNDECLARED | NEEDS_OWNER
+        return location
+
+    def _literal_leaves(self, literal: inspect.LiteralType) -> list[Shape]:
+        """Return one shape for each class among a Literal's values. Each shape has the set of the
+        allowed values in place of a function."""
+        leaves: list[Shape] = []
+        for cls in dict.fromkeys(map(type, literal.values)):
+            allowed = frozenset(value for value in literal.values if type(value) is cls)
+            leaves.append(self._define(Shape(), Kind.LEAF, cls, holds=1, function=allowed))
+        return leaves
 
     def _keeps_graphs(self) -> bool:
+        """Return whether the running command may store shared objects."""
         return self.has_undeclared_locations or RUNNING_ENTRY.rules.graphs_kept
 
     def _holds_objects(self, container: Shape) -> bool:
@@ -377,12 +404,12 @@ class Shapes:
         from the subclasses that are choices themselves."""
         if not self._admits_subclasses:
             return []
-        records = [each.info for each in choices if type(each.info) is inspect.DataclassType]
+        records = [choice.info for choice in choices if type(choice.info) is inspect.DataclassType]
         named = [get_origin(info.cls) or info.cls for info in records]
-        found = dict.fromkeys(each for cls in named for each in self.names.subclasses(cls))
+        subclasses = dict.fromkeys(cls for base in named for cls in self.names.subclasses(base))
         shapes = (
             self._subclass(cls)
-            for cls in found
+            for cls in subclasses
             if cls not in named and "__actor__" not in vars(cls)
         )
         return [*filter(None, shapes)]
@@ -408,7 +435,9 @@ class Shapes:
         if key in self._known:
             return self._known[key]
         shape = self._known[key] = Shape()
-        if choice and any(each.tests for each in constraints):  # It may change in place.
+        # A container can change in place, without a write to its location. So its own shape has to
+        # carry the constraints too.
+        if choice and any(constraint.tests for constraint in constraints):
             shape.constrain(StateCheck([choice]))
         if isinstance(info, TypedDictType):
             return self._typed_dict(shape, info)
@@ -421,10 +450,12 @@ class Shapes:
             return self._record(shape, cls, info)
         if isinstance(info, inspect.EnumType | NamedTupleType):
             self._declare(info.cls)
-        if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
+        cls = info.cls if isinstance(info, inspect.EnumType) else scalar_class(info)
+        if cls:
             if cls is Decimal:
                 shape.extend(traits=Trait.HAS_NO_PARTS)
-            # `holds` says here whether equal values are indistinguishable.
+            # For a leaf, `holds` says whether equal values are indistinguishable. Two equal
+            # Decimals, such as 1.0 and 1.00, are not.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
         kind, cls, inside = _container(info)
         parts: list[Part] = [(self._location(inner), "", None) for inner in inside]
@@ -434,8 +465,9 @@ class Shapes:
         if isinstance(info, DequeType | MappingType | NamedTupleType):
             self._converted.add(shape)
         collection = info.collection if isinstance(info, DequeType | MappingType) else None
-        check = collection.check if collection and collection.is_state else None
+        check = None
         if collection and collection.is_state:
+            check = collection.check
             self._collections[shape] = collection
         if check and cls is Counter:
             check = check_counter
@@ -447,30 +479,38 @@ class Shapes:
 
     def _record(self, shape: Shape, cls: type, info: inspect.DataclassType) -> Shape:
         """Define the shape of an actor class or a record class."""
-        flag = CLASS_FLAGS[len(self._class_flags) % len(CLASS_FLAGS)]
-        flag = self._class_flags.setdefault(cls, flag)
+        class_flag = CLASS_FLAGS[len(self._class_flags) % len(CLASS_FLAGS)]
+        class_flag = self._class_flags.setdefault(cls, class_flag)
         fields = self._fields[cls] = [
             (
-                self._location(each.type, is_field=True),
-                intern(each.name),
-                slot_owner(cls, each.name),
+                self._location(field.type, is_field=True),
+                intern(field.name),
+                slot_owner(cls, field.name),
             )
-            for each in info.fields
+            for field in info.fields
         ]
         self._define(
-            shape, Kind.OBJECT, cls, fields, holds=flag, function=validator(cls, self._is_state)
+            shape,
+            Kind.OBJECT,
+            cls,
+            fields,
+            holds=class_flag,
+            function=validator(cls, self._is_state),
         )
-        # A frozen record may be copied freely, unless it is compared by identity, and the app can
-        # store a shared one.
+        # A frozen record is a plain value, which may be copied freely. The exception is a record
+        # that is compared by identity, in an app that can store shared objects: there a copy would
+        # not equal the original, so the record is treated like a mutable one.
         may_share = self._holds_undeclared or self._admits_subclasses
-        is_value = is_frozen(cls) and not (may_share and cls.__eq__ is object.__eq__)
-        self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
+        identity_matters = may_share and cls.__eq__ is object.__eq__
+        is_value = is_frozen(cls) and not identity_matters
+        self._flags[shape] = class_flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
         if cls.__dictoffset__ and attrs.has(cls):
             self._flags[shape] |= HAS_ENCODED_DICT
         return shape
 
     def _typed_dict(self, shape: Shape, info: TypedDictType) -> Shape:
-        """Define the shape of a TypedDict, whose parts `value_location` in shape.h explains."""
+        """Define the shape of a TypedDict. Its parts are the location of the keys, that of the
+        value of any unknown key, and then one for each field (`value_location` in shape.h)."""
         names = tuple(field.name for field in info.fields)
         required = [field.name for field in info.fields if field.required]
 
@@ -481,8 +521,8 @@ class Shapes:
                 raise TypeError(f"{info.cls.__qualname__} has no key {shown(name)}")
 
         key = self._location(inspect.LiteralType(names))
-        other = self._define(Shape(), Kind.ANYTHING, None)
-        parts: list[Part] = [(key, "", None), (other, "", None)]
+        unknown_value = self._define(Shape(), Kind.ANYTHING, None)
+        parts: list[Part] = [(key, "", None), (unknown_value, "", None)]
         parts += [(self._location(field.type), intern(field.name), None) for field in info.fields]
         lengths = len(required), None
         self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
@@ -509,22 +549,26 @@ class Shapes:
         return shape
 
     def _spread_flags(self) -> None:
-        """Give each shape the flags of everything inside it, except HAS_ENCODED_DICT and IS_FROZEN."""
+        """Give each shape the flags of everything inside it, except HAS_ENCODED_DICT and IS_FROZEN,
+        which describe only one class."""
         below = {shape: self._below(shape) for shape in self._inside}
-        own = {
+        own_flags = {
             shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
             for shape, flags in self._flags.items()
         }
         if self._names is not None:
-            recursive = (shape for shape, flags in own.items() if flags & IS_RECURSIVE)
+            # An actor is always a graph if it holds a recursive class, or a dict with mutable keys.
+            recursive = (shape for shape, flags in own_flags.items() if flags & IS_RECURSIVE)
             mutable_keys = (
-                key for key in self._keys if any(own[each] & IS_MUTABLE for each in below[key])
+                key
+                for key in self._keys
+                if any(own_flags[inner] & IS_MUTABLE for inner in below[key])
             )
             for shape in (*recursive, *mutable_keys):
-                own[shape] |= NEEDS_OWNER
-        for shape, others in below.items():
-            for other in (shape, *others):
-                self._flags[shape] |= own[other] & ~(HAS_ENCODED_DICT | IS_FROZEN)
+                own_flags[shape] |= NEEDS_OWNER
+        for shape, inner_shapes in below.items():
+            for inner in (shape, *inner_shapes):
+                self._flags[shape] |= own_flags[inner] & ~(HAS_ENCODED_DICT | IS_FROZEN)
             shape.set_flags(self._flags[shape])
 
     def _guard_fields(self) -> None:
@@ -537,10 +581,7 @@ class Shapes:
                     continue
                 self.classes[cls].extend(guarded_field=number)
                 inside = {location, *self._below(location)}
-                if any(
-                    self._flags[each] == UNDECLARED_FLAGS and not self._inside[each]
-                    for each in inside
-                ):
+                if any(self._is_undeclared(shape) for shape in inside):
                     inside.add(self.undeclared.dict)  # This shape stands for all undeclared values.
                 for shape in inside:
                     shape.extend(traits=Trait.IS_GUARDED)
@@ -550,9 +591,9 @@ class Shapes:
         recursive."""
         reached, waiting = set[Shape](), [shape]
         while waiting:
-            new = set(self._inside[waiting.pop()]) - reached
-            reached |= new
-            waiting += new
+            newly_reached = set(self._inside[waiting.pop()]) - reached
+            reached |= newly_reached
+            waiting += newly_reached
         return reached
 
 
@@ -582,12 +623,15 @@ def _prepare_graphs() -> None:
     _native.prepare_graphs(member_order.ordered)
     _native.judge_keys_with(member_order.cannot_change)
     _native.describe_conflicts_with(conflicts.error_for)
-    anything: Part = Shape(), "", None
-    define(anything[0], Kind.ANYTHING, None, holds=sum(KINDS.values()))
+    anything = Shape()
+    define(anything, Kind.ANYTHING, None, holds=sum(KINDS.values()))
+    # A provisional shape tracks a container whatever its keys and items are.
+    any_part: Part = anything, "", None
     for cls, kind in CONTAINERS.items():
-        provisional = define(shape := Shape(), kind, cls, (anything, anything))
+        shape = Shape()
+        tracked_class = define(shape, kind, cls, (any_part, any_part))
         if cls is Counter:
-            NEW_COUNTERS.add(provisional)
+            NEW_COUNTERS.add(tracked_class)
         _native.set_provisional_shape(shape)
 
 
@@ -643,24 +687,27 @@ def _problem_of_default(error: Exception) -> str:
 
 
 def hint_of(info: inspect.Type) -> Any:
-    """Turn msgspec's description of a type back into a type hint."""
+    """Turn msgspec's description of a type back into a type hint. The hint keeps the notes that
+    leftfold has attached to the type, such as its constraints."""
     if note := note_on(info):
         return Annotated[Any, msgspec.Meta(extra={NOTE: note})]
     if isinstance(info, inspect.AnyType):
         return Any
     if isinstance(info, inspect.CustomType) and info.cls in DATES:
         return info.cls
-    if isinstance(info, inspect.Metadata) and (own := constraints_in(info)):
-        rest = {name: note for name, note in extra_of(info).items() if name not in own}
-        inner = hint_of(inspect.Metadata(info.type, extra=rest))
-        return Annotated[inner, msgspec.Meta(extra=own)]
+    if isinstance(info, inspect.Metadata) and (constraints := constraints_in(info)):
+        other_notes = {
+            name: note for name, note in extra_of(info).items() if name not in constraints
+        }
+        inner = hint_of(inspect.Metadata(info.type, extra=other_notes))
+        return Annotated[inner, msgspec.Meta(extra=constraints)]
     if isinstance(info, inspect.Metadata) and not table_hint(info):
         return hint_of(info.type)
     info = described(info)
     if isinstance(info, DequeType | MappingType):
         return info.collection
-    if items := table_hint(info):
-        return cast(Any, Table)[get_args(items)]
+    if table := table_hint(info):
+        return cast(Any, Table)[get_args(table)]
     if isinstance(info, inspect.UnionType):
         return cast(Any, Union)[tuple(map(hint_of, info.types))]
     if isinstance(info, inspect.CustomType) and is_tagged_union(info.cls):
@@ -684,6 +731,7 @@ def slot_owner(cls: type, name: str) -> type | None:
         attribute = vars(base).get(name)
         if isinstance(attribute, MemberDescriptorType):
             return attribute.__objclass__
+        # `track_field` may have replaced the slot's descriptor, and has then noted its owner here.
         if name in vars(base).get("__watched_slots__", {}):
             return vars(base)["__watched_slots__"][name]
     return None

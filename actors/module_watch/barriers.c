@@ -1,7 +1,7 @@
 /* Sees each write to an app's modules before it happens, and decides whether it counts; see module_watch.h.
  *
  * A *section* is one run of the app's code, such as a transaction, and its writes are undone when it ends. A write that
- * *counts* is saved for that undo. A *barrier* is whatever tells this file about a write:
+ * *counts* is saved for that undo (`must_save`). A *barrier* is whatever tells this file about a write:
  *
  * - A dict gets a watcher, through CPython's PyDict_Watch. That also covers the attributes of most objects.
  * - A list, a set or a deque is given a subclass, whose methods announce each write (barriers.py).
@@ -40,19 +40,20 @@ static PyObject *name_key;
 static PyObject *observers, *bookkeepers, *standard_packages;
 static PyObject *machine_prefixes; /* a tuple of the beginnings of module names */
 static PyObject *own_package, *lazy_import_class;
-static PyObject *readers; /* a set of the names of methods */
+static PyObject *reading_methods; /* a set of the names of the methods that serve a read; see `is_fill` */
 
 /* Frames */
 
 /* What kind of code a frame runs, judged by the names of its module and its function. barriers.py lists the packages
  * of each kind. */
-struct author {
+struct frame_kind {
     PyObject *code; /* borrowed from its frame */
-    /* The frame runs one of the packages that call the app's code on a replica; importlib's loading of a module; any
-     * code of leftfold; an *observer*, which is a `__del__` or a package such as a logger that each replica may
-     * configure in its own way; a package such as `enum` that keeps its own records in classes; or the standard
-     * library. */
-    int is_machine, is_import, is_leftfold, is_observer, is_bookkeeper, is_standard;
+    int is_machine;    /* one of the packages that call the app's code on a replica */
+    int is_import;     /* importlib's loading of a module */
+    int is_leftfold;   /* any code of leftfold */
+    int is_observer;   /* a `__del__`, or a package such as a logger that each replica may configure in its own way */
+    int is_bookkeeper; /* a package such as `enum`, which keeps its own records in classes */
+    int is_standard;   /* the standard library */
 };
 
 static int has_prefix(PyObject *name, PyObject *prefixes)
@@ -63,28 +64,28 @@ static int has_prefix(PyObject *name, PyObject *prefixes)
     return 0;
 }
 
-static struct author author_of(PyFrameObject *frame)
+static struct frame_kind kind_of_frame(PyFrameObject *frame)
 {
     PyCodeObject *new_code = PyFrame_GetCode(frame);
-    PyObject *new_globals = PyFrame_GetGlobals(frame), *name = PyDict_GetItem(new_globals, name_key);
-    struct author author = {.code = (PyObject *)new_code};
-    if (name && PyUnicode_CheckExact(name)) {
-        Py_ssize_t dot = PyUnicode_FindChar(name, '.', 0, PY_SSIZE_T_MAX, 1);
-        PyObject *new_package = dot < 0 ? Py_NewRef(name) : PyUnicode_Substring(name, 0, dot);
+    PyObject *new_globals = PyFrame_GetGlobals(frame), *module_name = PyDict_GetItem(new_globals, name_key);
+    struct frame_kind kind = {.code = (PyObject *)new_code};
+    if (module_name && PyUnicode_CheckExact(module_name)) {
+        Py_ssize_t dot = PyUnicode_FindChar(module_name, '.', 0, PY_SSIZE_T_MAX, 1);
+        PyObject *new_package = dot < 0 ? Py_NewRef(module_name) : PyUnicode_Substring(module_name, 0, dot);
         if (!new_package)
             Py_FatalError("no memory to note a write to a module");
-        author.is_leftfold = PyUnicode_Compare(new_package, own_package) == 0;
-        author.is_machine = author.is_leftfold && has_prefix(name, machine_prefixes);
-        author.is_observer = PySet_Contains(observers, new_package) == 1;
-        author.is_bookkeeper = PySet_Contains(bookkeepers, new_package) == 1;
-        author.is_standard = PySet_Contains(standard_packages, new_package) == 1;
+        kind.is_leftfold = PyUnicode_Compare(new_package, own_package) == 0;
+        kind.is_machine = kind.is_leftfold && has_prefix(module_name, machine_prefixes);
+        kind.is_observer = PySet_Contains(observers, new_package) == 1;
+        kind.is_bookkeeper = PySet_Contains(bookkeepers, new_package) == 1;
+        kind.is_standard = PySet_Contains(standard_packages, new_package) == 1;
         Py_DECREF(new_package);
     }
-    author.is_observer |= PyUnicode_EqualToUTF8(new_code->co_name, "__del__");
-    author.is_import = author.is_standard && PyUnicode_EqualToUTF8(new_code->co_name, "_load_unlocked");
+    kind.is_observer |= PyUnicode_EqualToUTF8(new_code->co_name, "__del__");
+    kind.is_import = kind.is_standard && PyUnicode_EqualToUTF8(new_code->co_name, "_load_unlocked");
     Py_DECREF(new_globals);
     Py_DECREF(new_code);
-    return author;
+    return kind;
 }
 
 /* Return whether a write to a namespace is only Python's or leftfold's own bookkeeping. That is a name such as
@@ -95,18 +96,21 @@ static int is_bookkeeping(PyObject *namespace, PyObject *key, PyObject *value)
     if (!key || !PyUnicode_CheckExact(key))
         return 0;
     Py_ssize_t length = PyUnicode_GET_LENGTH(key);
-    if (length > 2 && PyUnicode_READ_CHAR(key, 0) == '_' && PyUnicode_READ_CHAR(key, length - 1) == '_')
+    int is_dunder = length > 2 && PyUnicode_READ_CHAR(key, 0) == '_' && PyUnicode_READ_CHAR(key, length - 1) == '_';
+    if (is_dunder)
         return 1;
     PyObject *old = PyDict_GetItem(namespace, key);
-    if (old ? (PyObject *)Py_TYPE(old) == lazy_import_class : value && PyModule_Check(value))
+    int ends_lazy_import = old && (PyObject *)Py_TYPE(old) == lazy_import_class;
+    int adds_submodule = !old && value && PyModule_Check(value);
+    if (ends_lazy_import || adds_submodule)
         return 1;
     PyFrameObject *frame = PyEval_GetFrame();
     if (!frame)
         return 0;
-    struct author author = author_of(frame);
-    PyObject *function = ((PyCodeObject *)author.code)->co_name;
+    struct frame_kind caller = kind_of_frame(frame);
+    PyObject *function = ((PyCodeObject *)caller.code)->co_name;
     int acts_for_caller = PyUnicode_EqualToUTF8(function, "__setattr__") || PyUnicode_EqualToUTF8(function, "__delattr__");
-    return (author.is_leftfold || author.is_bookkeeper) && !acts_for_caller;
+    return (caller.is_leftfold || caller.is_bookkeeper) && !acts_for_caller;
 }
 
 /* Return the instruction that a frame is executing. */
@@ -137,7 +141,8 @@ static int is_of_app(const struct module_watch *watch, PyFrameObject *frame)
 static int assigns_own_attribute(const struct module_watch *watch, PyFrameObject *frame, PyObject *subject)
 {
     PyCodeObject *new_code = PyFrame_GetCode(frame);
-    PyObject *new_names = new_code->co_argcount && opcode_of(frame) == STORE_ATTR ? PyCode_GetVarnames(new_code) : NULL;
+    int may_be_assigning_method = new_code->co_argcount && opcode_of(frame) == STORE_ATTR;
+    PyObject *new_names = may_be_assigning_method ? PyCode_GetVarnames(new_code) : NULL;
     PyObject *new_self = new_names ? PyFrame_GetVar(frame, PyTuple_GET_ITEM(new_names, 0)) : NULL;
     int has_dict = new_self && watched_entry(watch, new_self) && Py_TYPE(new_self)->tp_dictoffset && !PyType_Check(new_self);
     int result = new_self == subject || (has_dict && attributes_of(new_self) == subject);
@@ -152,10 +157,11 @@ static int assigns_own_attribute(const struct module_watch *watch, PyFrameObject
  * but does not fail the section. The app's own code never makes a fill. A library's code makes one in two ways:
  *
  * - It writes while it serves a read, as in `URL.host`, `hash(VERSION)` or `SORTED[5]`.
- * - A method assigns an attribute of its own object that `was_empty`: missing, or None. That does not count if the app is
- *   assigning one too.
+ * - A method assigns an attribute of its own object that `was_empty`: missing, or None. That is no fill if the app
+ *   has reached the method by assigning an attribute or an item, since the app then means to change the object.
  *
- * No observation can replace this test, since these two methods make the same reads and the same write:
+ * This is a heuristic, and no exact test exists. The first of these methods is a fill and the second is not, but both
+ * make the same reads and the same write:
  *
  *     def pattern(self):                        def claim(self):
  *         if self._pattern is None:                 if self._token is None:
@@ -169,6 +175,7 @@ static int is_fill(const struct module_watch *watch, PyObject *subject, int was_
     PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
     int fills_attribute = was_empty && new_frame && assigns_own_attribute(watch, new_frame, subject);
     int is_read = 0;
+    /* Walk outwards until a frame is serving a read, or belongs to the app or to the machine. */
     while (new_frame && !is_read) {
         int opcode = opcode_of(new_frame);
         if (is_of_app(watch, new_frame)) {
@@ -176,10 +183,10 @@ static int is_fill(const struct module_watch *watch, PyObject *subject, int was_
             fills_attribute &= opcode != STORE_ATTR && opcode != STORE_SUBSCR;
             break;
         }
-        struct author author = author_of(new_frame);
-        if (author.is_machine)
+        struct frame_kind caller = kind_of_frame(new_frame);
+        if (caller.is_machine)
             break;
-        is_read = !author.is_leftfold && (opcode == LOAD_ATTR || PySet_Contains(readers, ((PyCodeObject *)author.code)->co_name) == 1);
+        is_read = !caller.is_leftfold && (opcode == LOAD_ATTR || PySet_Contains(reading_methods, ((PyCodeObject *)caller.code)->co_name) == 1);
         Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
     }
     Py_XDECREF(new_frame);
@@ -191,24 +198,28 @@ static int is_fill(const struct module_watch *watch, PyObject *subject, int was_
  * only some replicas have. This also stores in `write` the nearest line outside of leftfold and the standard
  * library.
  *
- * It walks the stack from the inside out, and the first telling frame decides. The machine's means yes. An observer's
- * means no, and so does an import outside of a section. With no such frame, the answer is whether a section is open. */
+ * It walks the stack from the inside out, and the first of these frames decides:
+ *
+ * - A frame of the machine means yes.
+ * - A frame of an observer means no, and so does an import outside of a section.
+ *
+ * With no such frame, the answer is whether a section is open. */
 static int is_run_by_machine(const struct module_watch *watch, struct module_write *write)
 {
     int result = watch->is_open;
     PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
     while (new_frame) {
-        struct author author = author_of(new_frame);
-        if (author.is_machine || (author.is_import && !watch->is_open)) {
-            result = author.is_machine;
+        struct frame_kind caller = kind_of_frame(new_frame);
+        if (caller.is_machine || (caller.is_import && !watch->is_open)) {
+            result = caller.is_machine;
             break;
         }
-        if (author.is_observer && is_called_by_app() != 1) { /* a tracer may have wrapped the app's function */
+        if (caller.is_observer && is_called_by_app() != 1) { /* a tracer may have wrapped the app's function */
             result = 0;
             break;
         }
-        if (!write->code && !author.is_standard && !author.is_leftfold) {
-            write->code = author.code;
+        if (!write->code && !caller.is_standard && !caller.is_leftfold) {
+            write->code = caller.code;
             write->line = PyFrame_GetLineNumber(new_frame);
         }
         Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
@@ -223,9 +234,10 @@ static int is_run_by_machine(const struct module_watch *watch, struct module_wri
 /* Return whether a write has to be saved. If it is a fill, this also marks it as listed, so that it does not fail the
  * section. Within a section, a write to a listed object is saved without a look at the stack. Any other write
  * is saved only if the machine runs it, and no `unchecked` block has paused the watch. */
-static int counts(struct module_watch *watch, struct module_write *write, int was_empty)
+static int must_save(struct module_watch *watch, struct module_write *write, int was_empty)
 {
-    if (!(write->is_listed && watch->is_open) && (watch->pauses || !is_run_by_machine(watch, write)))
+    int is_listed_in_section = write->is_listed && watch->is_open;
+    if (!is_listed_in_section && (watch->pauses || !is_run_by_machine(watch, write)))
         return 0;
     if (!write->is_listed && is_fill(watch, write->subject, was_empty))
         write->is_listed = 1;
@@ -239,7 +251,8 @@ static int counts(struct module_watch *watch, struct module_write *write, int wa
 static int has_saved_content(struct module_watch *watch, const struct mapped *entry)
 {
     int is_saved = (entry->number & HAS_SAVED_CONTENT) != 0;
-    watch->changes_count += (size_t)is_saved;
+    if (is_saved)
+        watch->changes_count++;
     return is_saved;
 }
 
@@ -250,7 +263,7 @@ int before_container_write(PyObject *container)
     if (!entry || has_saved_content(watch, entry))
         return 1;
     struct module_write write = {.subject = container, .is_listed = entry->number & IS_LISTED};
-    return !counts(watch, &write, 0) || save_content(watch, write);
+    return !must_save(watch, &write, 0) || save_content(watch, write);
 }
 
 int note_slot_write(PyObject *object, size_t offset)
@@ -261,7 +274,8 @@ int note_slot_write(PyObject *object, size_t offset)
         return 1;
     struct module_write write = {.subject = object, .is_listed = entry->number & IS_LISTED};
     PyObject *old = *(PyObject **)((char *)object + offset);
-    return !counts(watch, &write, !old || old == Py_None) || save_slot(watch, write, offset);
+    int was_empty = !old || old == Py_None;
+    return !must_save(watch, &write, was_empty) || save_slot(watch, write, offset);
 }
 
 int before_function_write(PyObject *function, PyObject *name)
@@ -271,7 +285,7 @@ int before_function_write(PyObject *function, PyObject *name)
     if (!entry)
         return 1;
     struct module_write write = {.subject = function, .is_listed = entry->number & IS_LISTED};
-    return !counts(watch, &write, 0) || save_attribute(watch, write, name);
+    return !must_save(watch, &write, 0) || save_attribute(watch, write, name);
 }
 
 /* Save the entry of the written dict for each key of `source`. */
@@ -307,9 +321,9 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
     if (!entry || has_saved_content(watch, entry))
         return 1;
     size_t number = entry->number;
-    if (number & IS_CACHE)
+    if (number & IS_CACHE) /* the dict of a `functools` cache, in which only a new result matters (caches.c) */
         return event != PyDict_EVENT_ADDED || note_result(watch, dict, key, value, number);
-    /* an OrderedDict is also compared, which finds the changes of its keys */
+    /* An OrderedDict is also compared with a copy after each section, which finds the changes of its keys. */
     if (PyODict_Check(dict) && event != PyDict_EVENT_MODIFIED)
         return 1;
     int has_name = key && PyUnicode_CheckExact(key);
@@ -320,10 +334,11 @@ static int note_dict_event(struct module_watch *watch, PyDict_WatchEvent event, 
     struct module_write write = {.subject = dict, .is_listed = is_listed};
     /* Whether a name is getting its first value, which may be a fill. */
     int was_empty = !is_listed && has_name && (event == PyDict_EVENT_ADDED || PyDict_GetItem(dict, key) == Py_None);
-    if (!counts(watch, &write, was_empty))
+    if (!must_save(watch, &write, was_empty))
         return 1;
+    /* An empty listed dict is usually a memo. Save it whole, so that further writes to it need no saving. */
     if (number & IS_LISTED && !(number & IS_NAMESPACE) && !PyDict_GET_SIZE(dict))
-        return save_content(watch, write); /* so the further writes to a memo need no saving */
+        return save_content(watch, write);
     return save_dict_event(watch, write, event, key);
 }
 
@@ -393,7 +408,7 @@ static PyObject *prepare_barriers(PyObject *Py_UNUSED(module), PyObject *argumen
 {
     if (!PyArg_ParseTuple(arguments, "O!O!O!O!UOO", &PyFrozenSet_Type, &observers, &PyFrozenSet_Type, &bookkeepers,
                           &PyFrozenSet_Type, &standard_packages, &PyTuple_Type, &machine_prefixes, &own_package,
-                          &readers, &lazy_import_class))
+                          &reading_methods, &lazy_import_class))
         return NULL;
     Py_INCREF(arguments); /* it lasts as long as the process */
     watcher = PyDict_AddWatcher(on_dict_event);

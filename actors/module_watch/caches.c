@@ -8,7 +8,8 @@
  * - A result is watched like the rest of the modules.
  * - The result of a function that has written to the modules is *fleeting*: it is forgotten when that write is undone.
  *   The function runs again in the next section, as it would on a replica that has restarted.
- * - So is the result of a function that may read a listed object, which a handler may have changed (inputs.py).
+ * - So is the result of a function that may read a *listed* object: one that App(scratch=...) lets handlers change
+ *   (inputs.py).
  * - The result of a property stays out of its object's __dict__, from where a copy of the object would take it along.
  *
  * The file has three parts. "Results" watches what a cache stores, and decides what is fleeting. "Cached functions"
@@ -34,27 +35,32 @@ static int watch_cached(struct module_watch *watch, PyObject *value, size_t numb
         return 1;
     number &= ~(size_t)(IS_NAMESPACE | IS_CACHE | HAS_SAVED_CONTENT | HAS_SAVED_ORDER | IS_COMPARED);
     PyObject *new_values = PyTuple_Pack(1, value);
-    PyObject *new_others = new_values ? watch_values(watch, new_values, number) : NULL;
+    PyObject *new_for_python = new_values ? watch_values(watch, new_values, number) : NULL;
     Py_XDECREF(new_values);
-    if (!new_others)
+    if (!new_for_python)
         return 0;
     watch->has_chores |= watch->cached.count > watch->cached_max;
-    PyObject *new_none = Py_SIZE(new_others) ? ask_watch(watch, "enter_all", Py_BuildValue("(On)", new_others, (Py_ssize_t)number)) : Py_NewRef(Py_None);
-    Py_DECREF(new_others);
+    /* `watch_values` has returned the objects that only Python can take apart. */
+    PyObject *new_none = Py_SIZE(new_for_python)
+                             ? ask_watch(watch, "enter_all", Py_BuildValue("(On)", new_for_python, (Py_ssize_t)number))
+                             : Py_NewRef(Py_None);
+    Py_DECREF(new_for_python);
     Py_XDECREF(new_none);
     return new_none != NULL;
 }
 
-/* Return whether a key holds no object that a handler has made, or -1 with an exception. The results for other keys are
- * not watched. A result may refer to its key, and only a replica with a cold cache would then watch the handler's
- * object. */
+/* Return whether a key is *lasting*, or -1 with an exception. A lasting key holds no object that a handler has made.
+ *
+ * Only the results for lasting keys are watched. A result may refer to its key, so watching any other result could put
+ * a handler's object under the watch. That would happen only on a replica whose cache lacked the result, and replicas
+ * would differ. */
 static int is_lasting_key(struct module_watch *watch, PyObject *key, int depth)
 {
     if (kind_of(key) || PyType_Check(key) || find_object(&watch->lasting, key, 0, NULL))
         return 1;
     if (!PyTuple_Check(key)) {
         int plan = plan_for(watch, Py_TYPE(key));
-        return plan < 0 ? -1 : plan == SKIP;
+        return plan < 0 ? -1 : plan == SKIP; /* the watch ignores the instances of such a class */
     }
     int result = depth < TUPLE_DEPTH_MAX;
     for (Py_ssize_t at = 0; result > 0 && at < Py_SIZE(key); at++)
@@ -80,7 +86,7 @@ int forget_result(PyObject *dict, PyObject *key)
 {
     PyObject *new_entry;
     int found = PyDict_Pop(dict, key, &new_entry);
-    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) { /* the other reference is that of the cache's ring */
+    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) { /* the other reference is that of the cache's list of links */
         struct cache_link *link = (struct cache_link *)new_entry;
         link->previous->next = link->next;
         link->next->previous = link->previous;
@@ -95,8 +101,12 @@ int forget_result(PyObject *dict, PyObject *key)
 static int watch_cache_entry(struct module_watch *watch, PyObject *key, PyObject *entry, size_t number)
 {
     PyObject *result = is_cache_link(entry) ? ((struct cache_link *)entry)->result : entry;
-    int is_lasting = kind_of(result) ? 0 : is_lasting_key(watch, key, 0);
-    return is_lasting > 0 ? watch_cached(watch, result, number | IS_CACHED) : is_lasting == 0;
+    if (kind_of(result))
+        return 1;
+    int is_lasting = is_lasting_key(watch, key, 0);
+    if (is_lasting < 0)
+        return 0;
+    return !is_lasting || watch_cached(watch, result, number | IS_CACHED);
 }
 
 /* Return whether a call may have read an object that App(scratch=...) lists, or -1 with an exception. */
@@ -117,9 +127,14 @@ int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObj
      * section: their functions may have used the fleeting result, and would have made its write if it had not been
      * cached. */
     const struct cached_call *call = watch->call; /* outside of any call, only a sweep adds results, and those are old */
-    watch->has_fleeting |= (call && watch->changes_count > call->changes_count) || has_changed_compared(watch, 1);
-    int is_fleeting = watch->has_fleeting || !call ? watch->has_fleeting : may_read_listed(watch, call);
-    return is_fleeting >= 0 && save_result(watch, dict, key, is_fleeting) && watch_cache_entry(watch, key, entry, number);
+    int has_written = call && watch->changes_count > call->changes_count;
+    watch->has_fleeting |= has_written || has_changed_compared(watch, 1); /* 1 selects the listed objects */
+    int is_fleeting = watch->has_fleeting;
+    if (!is_fleeting && call)
+        is_fleeting = may_read_listed(watch, call);
+    if (is_fleeting < 0)
+        return 0;
+    return save_result(watch, dict, key, is_fleeting) && watch_cache_entry(watch, key, entry, number);
 }
 
 int watch_results(struct module_watch *watch, PyObject *dict)
@@ -205,6 +220,7 @@ static int is_constant(const struct module_watch *watch, PyObject *object)
     if (!watched_entry(watch, object) || !Py_TYPE(object)->tp_dictoffset || PyType_Check(object))
         return 0;
     const struct mapped *attributes = watched_entry(watch, attributes_of(object));
+    /* The `value` of a dict's entry is the set of its listed keys, if it has any. */
     return attributes && !(attributes->number & IS_LISTED) && !attributes->value;
 }
 

@@ -18,14 +18,20 @@
  * Invariant: each section begins with the modules as their import left them, apart from cached results, and from what a
  * test or an `unchecked` block has changed.
  *
- * The file also defines `WatchedObjects`, the base class of `ModuleWatch` in watch.py.
+ * The *watch* holds all objects of one build's modules. Each object has an *entry* in it, whose `number` combines flags
+ * such as IS_LISTED with the object's *origin*, the module member by which an error names it. A watch `has_chores` if
+ * the next step has to come to this file.
+ *
+ * The parts of the file are: compared objects; NumPy's arrays; the three steps (`open_slowly`, `check_slowly` and
+ * `close_slowly`); imports within a section; and `WatchedObjects`, the base class of `ModuleWatch` in watch.py.
+ * `add_module_watch`, at the end, describes each method of that class.
  */
 #include "module_watch.h"
 
 #include "transaction.h"
 
-/* The watch lets go of the results that caches have dropped once it has twice as many cached objects as after the last
- * time, plus this many. */
+/* The watch still refers to the results that caches have dropped. It rebuilds `cached` without them once that map has
+ * grown to twice its size after the last rebuild, plus this many entries. */
 enum { CACHED_SLACK = 256 };
 
 struct module_watch *current_watch;
@@ -48,6 +54,7 @@ PyObject *ask_watch(struct module_watch *watch, const char *method, PyObject *ne
     return new_result;
 }
 
+/* Call a method as `ask_watch` does, and drop its result. Returns 0 with an exception. */
 static int tell_watch(struct module_watch *watch, const char *method, PyObject *new_arguments)
 {
     PyObject *new_none = ask_watch(watch, method, new_arguments);
@@ -65,7 +72,7 @@ static const void *memory_of(const struct compared *compared, size_t *bytes)
     Py_buffer buffer;
     *bytes = compared->size;
     if (compared->size)
-        return object + 1;
+        return object + 1; /* the memory behind the object's header */
     if (PyList_Check(object)) {
         *bytes = (size_t)Py_SIZE(object) * sizeof(PyObject *);
         return ((PyListObject *)object)->ob_item;
@@ -84,7 +91,7 @@ static const void *memory_of(const struct compared *compared, size_t *bytes)
     return memory;
 }
 
-static int differs(const struct compared *compared)
+static int differs_from_copy(const struct compared *compared)
 {
     size_t bytes;
     const void *memory = memory_of(compared, &bytes);
@@ -113,9 +120,12 @@ static int accept_content(struct module_watch *watch, struct compared *compared)
  * already changed before that block is not accepted. */
 static int accept_changes(struct module_watch *watch)
 {
-    for (size_t at = 0; at < watch->compared_count; at++)
-        if (!watch->compared[at].was_changed && differs(&watch->compared[at]) && !accept_content(watch, &watch->compared[at]))
+    for (size_t at = 0; at < watch->compared_count; at++) {
+        if (watch->compared[at].was_changed || !differs_from_copy(&watch->compared[at]))
+            continue;
+        if (!accept_content(watch, &watch->compared[at]))
             return 0;
+    }
     return 1;
 }
 
@@ -125,11 +135,16 @@ static int restore_compared(struct module_watch *watch, struct compared *all, si
     for (size_t at = 0; at < count; at++) {
         struct compared *compared = &all[at];
         compared->was_changed = 0;
-        if (!differs(compared))
+        if (!differs_from_copy(compared))
             continue;
-        if (compared->content == Py_True) /* its memory holds only numbers */
+        /* `content_of` gives True for an object whose memory holds only numbers, and so can simply be copied back. */
+        if (compared->content == Py_True) {
             memcpy(compared->object + 1, PyBytes_AS_STRING(compared->bytes), compared->size);
-        else if (!tell_watch(watch, "put_back", PyTuple_Pack(2, compared->object, compared->content)) || !accept_content(watch, compared))
+            continue;
+        }
+        if (!tell_watch(watch, "put_back", PyTuple_Pack(2, compared->object, compared->content)))
+            return 0;
+        if (!accept_content(watch, compared)) /* the same content may lie differently in memory now */
             return 0;
     }
     return 1;
@@ -141,10 +156,10 @@ static int is_listed(const struct module_watch *watch, const struct compared *co
     return entry && entry->number & IS_LISTED;
 }
 
-int has_changed_compared(const struct module_watch *watch, int of_listed)
+int has_changed_compared(const struct module_watch *watch, int among_listed)
 {
     for (size_t at = 0; at < watch->compared_count; at++)
-        if (differs(&watch->compared[at]) && is_listed(watch, &watch->compared[at]) == of_listed)
+        if (differs_from_copy(&watch->compared[at]) && is_listed(watch, &watch->compared[at]) == among_listed)
             return 1;
     return 0;
 }
@@ -207,7 +222,7 @@ static int make_current(struct module_watch *watch)
 {
     struct module_watch *former = current_watch;
     current_watch = watch;
-    watch->thread = &active_log;
+    watch->thread = &active_log; /* the address of this thread-local variable identifies the thread */
     if (former && former != watch && !former->is_open && !undo_writes(former))
         return 0;
     return watch->is_open || undo_writes(watch);
@@ -230,18 +245,23 @@ int open_slowly(struct module_watch *watch)
     return 1;
 }
 
-/* Mark the objects that a write has put into a listed dict, so that no actor stores them as its own. Such a memo hands
- * out one object for each key, but is emptied, and so will hand out another object in the next section. */
+/* Mark the objects that a write has put into a listed dict as constants, so that no actor stores them as its own. Such a
+ * dict is usually a memo, which promises the same object for the same key. But the write is undone when the section
+ * ends, so the memo will hand out another object in the next section. */
 static int mark_memoized(struct module_watch *watch, struct module_write write)
 {
     PyObject *value;
     if (!write.is_listed || !PyDict_Check(write.subject))
         return 1;
-    if (write.kind == SAVED_ENTRY)
-        return !(value = PyDict_GetItem(write.subject, write.key)) || mark_if_unique(watch, value);
-    for (Py_ssize_t at = 0; write.kind == SAVED_CONTENT && PyDict_Next(write.subject, &at, NULL, &value);)
-        if (!mark_if_unique(watch, value))
-            return 0;
+    if (write.kind == SAVED_ENTRY) {
+        value = PyDict_GetItem(write.subject, write.key);
+        return !value || mark_if_unique(watch, value);
+    }
+    if (write.kind == SAVED_CONTENT) { /* the dict was empty, so all its values are new */
+        for (Py_ssize_t at = 0; PyDict_Next(write.subject, &at, NULL, &value);)
+            if (!mark_if_unique(watch, value))
+                return 0;
+    }
     return 1;
 }
 
@@ -250,10 +270,10 @@ static PyObject *describe_write(const struct module_write *write)
 {
     PyObject *new_key = write->kind == SAVED_SLOT ? PyLong_FromSize_t(write->offset) : Py_NewRef(write->key ? write->key : Py_None);
     /* A value is wrapped in a tuple of one, so that an empty tuple can say that there is no value. */
-    PyObject *new_old = write->old ? PyTuple_Pack(1, write->old) : PyTuple_New(0);
-    PyObject *now = write->kind == SAVED_SLOT ? *(PyObject **)((char *)write->subject + write->offset) : NULL;
-    PyObject *new_now = now ? PyTuple_Pack(1, now) : PyTuple_New(0);
-    return Py_BuildValue("iONNNOii", write->kind, write->subject, new_key, new_old, new_now, write->code ? write->code : Py_None, write->line,
+    PyObject *new_wrapped_old = write->old ? PyTuple_Pack(1, write->old) : PyTuple_New(0);
+    PyObject *slot_value = write->kind == SAVED_SLOT ? *(PyObject **)((char *)write->subject + write->offset) : NULL;
+    PyObject *new_wrapped_slot_value = slot_value ? PyTuple_Pack(1, slot_value) : PyTuple_New(0);
+    return Py_BuildValue("iONNNOii", write->kind, write->subject, new_key, new_wrapped_old, new_wrapped_slot_value, write->code ? write->code : Py_None, write->line,
                          write->is_of_import);
 }
 
@@ -262,17 +282,18 @@ int check_slowly(struct module_watch *watch)
     for (size_t at = 0; watch->marks_constants && at < watch->count; at++)
         if (!mark_memoized(watch, watch->writes[at]))
             return 0;
-    size_t first = 0;
-    while (first < watch->compared_count && !differs(&watch->compared[first]))
-        first++;
-    if (!watch->has_unlisted && first == watch->compared_count)
+    size_t first_changed = 0;
+    while (first_changed < watch->compared_count && !differs_from_copy(&watch->compared[first_changed]))
+        first_changed++;
+    if (!watch->has_unlisted && first_changed == watch->compared_count)
         return 1;
+    /* A handler may have taken its write back, which is allowed. `judge` in watch.py raises if a change is left. */
     PyObject *new_writes = PyList_New(0), *new_compared = PyList_New(0);
     for (size_t at = 0; new_writes && at < watch->count; at++)
         if (!watch->writes[at].is_listed)
             append_or_clear(&new_writes, describe_write(&watch->writes[at]));
-    for (size_t at = first; new_compared && at < watch->compared_count; at++)
-        if (differs(&watch->compared[at]))
+    for (size_t at = first_changed; new_compared && at < watch->compared_count; at++)
+        if (differs_from_copy(&watch->compared[at]))
             append_or_clear(&new_compared, PyTuple_Pack(2, watch->compared[at].object, watch->compared[at].content));
     watch->has_passed = tell_watch(watch, "judge", Py_BuildValue("NN", new_writes, new_compared));
     return watch->has_passed;
@@ -292,7 +313,10 @@ void close_slowly(struct module_watch *watch)
     if (!watch->is_open)
         return;
     PyObject *new_raised = PyErr_GetRaisedException();
-    watch->has_unlisted |= watch->count && has_changed_compared(watch, 0); /* see `save_result` */
+    /* A change to a compared object that is not listed counts like an unlisted write. The undo then forgets the results
+     * that a failed section has cached, since their functions may have made that change (`save_result` in writes.c). */
+    if (watch->count && has_changed_compared(watch, 0))
+        watch->has_unlisted = 1;
     allow_array_writes(watch, 1);
     end_restoring(watch, undo_writes(watch) && restore_compared(watch, watch->compared, watch->compared_count));
     watch->has_passed = 0;
@@ -317,9 +341,10 @@ static int copy_listed_compared(struct module_watch *watch, struct compared *cop
     return 1;
 }
 
-/* Import a module within a section, and then undo what the import has written to listed objects. Only the first handler
- * of a process runs the import, so that handler must not find such writes either. Importing the module anew for each
- * handler would not work, since its classes would then differ from those in the state. */
+/* Import a module within a section, and then undo what the import has written to listed objects. Later handlers will
+ * not see those writes, since the import runs only once in a process. So the handler that happens to run the import
+ * must not see them either. Importing the module anew for each handler would not work, since its classes would then
+ * differ from those in the state. `copies` has the listed objects without a barrier, as they were before the import. */
 static PyObject *import_and_undo(struct module_watch *watch, PyObject *load, PyObject *spec, struct compared *copies, size_t copies_count)
 {
     size_t earlier_count = watch->count;
@@ -365,9 +390,9 @@ static PyObject *load_module(PyObject *Py_UNUSED(module), PyObject *arguments)
 
 /* For Python: the methods */
 
-static PyObject *none_if(int done) { return done ? Py_NewRef(Py_None) : NULL; }
+static PyObject *none_if_done(int done) { return done ? Py_NewRef(Py_None) : NULL; }
 
-static PyObject *activate(PyObject *self, PyObject *Py_UNUSED(unused)) { return none_if(make_current((struct module_watch *)self)); }
+static PyObject *activate(PyObject *self, PyObject *Py_UNUSED(unused)) { return none_if_done(make_current((struct module_watch *)self)); }
 
 static PyObject *add_values(PyObject *self, PyObject *arguments)
 {
@@ -389,16 +414,20 @@ static PyObject *add_alone(PyObject *self, PyObject *arguments)
     if (entry) {
         entry->number |= (size_t)number & (IS_LISTED | IS_NAMESPACE | IS_CACHE);
     } else {
-        if (!(entry = map_object(number & IS_CACHED ? &watch->cached : &watch->lasting, object, 0, NULL)))
+        struct object_map *map = number & IS_CACHED ? &watch->cached : &watch->lasting;
+        entry = map_object(map, object, 0, NULL);
+        if (!entry)
             return NULL;
         entry->number = (size_t)number;
     }
     if (PyDict_Check(object) && !(number & IS_IGNORED))
         add_dict_barrier(object);
-    if (class && !(entry = map_object(&watch->classes, object, 0, NULL)))
-        return NULL;
-    if (class)
+    if (class) {
+        entry = map_object(&watch->classes, object, 0, NULL);
+        if (!entry)
+            return NULL;
         Py_XSETREF(entry->value, Py_NewRef(class));
+    }
     Py_RETURN_NONE;
 }
 
@@ -414,9 +443,13 @@ static PyObject *list_key(PyObject *self, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "O!U", &PyDict_Type, &dict, &key))
         return NULL;
     struct mapped *entry = watched_entry((struct module_watch *)self, dict);
-    if (entry && !entry->value && !(entry->value = PySet_New(NULL)))
+    if (!entry)
+        Py_RETURN_NONE;
+    if (!entry->value) /* the value of a dict's entry is the set of its listed keys */
+        entry->value = PySet_New(NULL);
+    if (!entry->value)
         return NULL;
-    return none_if(!entry || PySet_Add(entry->value, key) == 0);
+    return none_if_done(PySet_Add(entry->value, key) == 0);
 }
 
 static PyObject *add_results(PyObject *self, PyObject *dict)
@@ -425,7 +458,7 @@ static PyObject *add_results(PyObject *self, PyObject *dict)
     const struct mapped *entry = PyDict_Check(dict) ? watched_entry(watch, dict) : NULL;
     if (!entry)
         return PyErr_Format(PyExc_TypeError, "it takes the watched dict of a cache");
-    return none_if(watch_results(watch, dict));
+    return none_if_done(watch_results(watch, dict));
 }
 
 static PyObject *forget_if_changed(PyObject *self, PyObject *arguments)
@@ -433,7 +466,7 @@ static PyObject *forget_if_changed(PyObject *self, PyObject *arguments)
     PyObject *dict, *key;
     if (!PyArg_ParseTuple(arguments, "O!U", &PyDict_Type, &dict, &key))
         return NULL;
-    return none_if(save_result((struct module_watch *)self, dict, key, 0));
+    return none_if_done(save_result((struct module_watch *)self, dict, key, 0));
 }
 
 static PyObject *add_compared(PyObject *self, PyObject *arguments)
@@ -452,8 +485,8 @@ static PyObject *add_compared(PyObject *self, PyObject *arguments)
     if (!all)
         return PyErr_NoMemory();
     watch->compared = all;
-    size_t behind_header = size ? (size_t)size - sizeof(PyObject) : 0;
-    all[watch->compared_count] = (struct compared){.object = Py_NewRef(object), .size = behind_header, .is_cached = is_cached};
+    size_t size_behind_header = size ? (size_t)size - sizeof(PyObject) : 0;
+    all[watch->compared_count] = (struct compared){.object = Py_NewRef(object), .size = size_behind_header, .is_cached = is_cached};
     if (!accept_content(watch, &all[watch->compared_count])) {
         release_compared(&watch->compared[watch->compared_count]);
         return NULL;
@@ -489,6 +522,7 @@ static PyObject *attach(PyObject *self, PyObject *object)
     struct transaction *transaction = (struct transaction *)object;
     if (Py_TYPE(object) != transaction_type)
         return PyErr_Format(PyExc_TypeError, "it takes a Transaction");
+    /* The transaction keeps alive what is in `owned`, so add the watch to that. */
     PyObject *new_owned = PyTuple_Pack(2, transaction->owned, self);
     if (!new_owned)
         return NULL;
@@ -497,14 +531,14 @@ static PyObject *attach(PyObject *self, PyObject *object)
     Py_RETURN_NONE;
 }
 
-static PyObject *check_now(PyObject *self, PyObject *Py_UNUSED(unused)) { return none_if(check_section((struct module_watch *)self)); }
+static PyObject *check_now(PyObject *self, PyObject *Py_UNUSED(unused)) { return none_if_done(check_section((struct module_watch *)self)); }
 
 static PyObject *run_section(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
 {
     struct module_watch *watch = (struct module_watch *)self;
     if (count < 1)
         return PyErr_Format(PyExc_TypeError, "it takes a function");
-    if (active_log || is_section_open())
+    if (active_log || is_section_open()) /* sections do not nest */
         return PyObject_Vectorcall(arguments[0], arguments + 1, (size_t)count - 1, NULL);
     if (!open_section(watch))
         return NULL;
@@ -519,6 +553,7 @@ static PyObject *run_section(PyObject *self, PyObject *const *arguments, Py_ssiz
 
 /* For Python: the functions */
 
+/* `active_log` is thread-local, so its address identifies a thread. */
 static PyObject *get_current(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
     return Py_NewRef(current_watch && current_watch->thread == &active_log ? (PyObject *)current_watch : Py_None);
@@ -538,18 +573,22 @@ static PyObject *mark_named(PyObject *Py_UNUSED(module), PyObject *arguments)
     Py_RETURN_NONE;
 }
 
-/* pause_watch(begins): begin or end an `unchecked` block, and such blocks may nest. When the outermost begins, note
+/* pause_watch(begins): begin or end an `unchecked` block. Such blocks may nest. When the outermost begins, note
  * which compared objects the handler has already changed. When it ends, accept the changes to the others. */
 static PyObject *pause_watch(PyObject *Py_UNUSED(module), PyObject *begins)
 {
     struct module_watch *watch = current_watch;
     if (!is_section_open() || (begins != Py_True && !watch->pauses))
         Py_RETURN_NONE;
-    for (size_t at = 0; !watch->pauses && at < watch->compared_count; at++)
-        watch->compared[at].was_changed = differs(&watch->compared[at]);
+    if (!watch->pauses) {
+        for (size_t at = 0; at < watch->compared_count; at++)
+            watch->compared[at].was_changed = differs_from_copy(&watch->compared[at]);
+    }
     watch->pauses += begins == Py_True ? 1 : -1;
     allow_array_writes(watch, watch->pauses);
-    return none_if(watch->pauses || accept_changes(watch));
+    if (watch->pauses)
+        Py_RETURN_NONE;
+    return none_if_done(accept_changes(watch));
 }
 
 /* The class */
@@ -623,7 +662,7 @@ static int watch_clear(PyObject *self)
     return 0;
 }
 
-static void watch_end(PyObject *self)
+static void watch_dealloc(PyObject *self)
 {
     struct module_watch *watch = (struct module_watch *)self;
     PyTypeObject *class = Py_TYPE(self);
@@ -660,19 +699,19 @@ int add_module_watch(PyObject *module)
         {"is_open", Py_T_INT, offsetof(struct module_watch, is_open), Py_READONLY, "Whether a section is running."},
         {NULL, 0, 0, 0, NULL},
     };
-    static PyType_Slot parts[] = {
+    static PyType_Slot slots[] = {
         {Py_tp_doc, "The objects that the modules of one build hold, and the writes to them."},
         {Py_tp_new, watch_new},
         {Py_tp_traverse, watch_traverse},
         {Py_tp_clear, watch_clear},
         {Py_tp_finalize, watch_finalize},
-        {Py_tp_dealloc, watch_end},
+        {Py_tp_dealloc, watch_dealloc},
         {Py_tp_methods, methods},
         {Py_tp_members, members},
         {0, NULL},
     };
     static PyType_Spec spec = {"leftfold.actors._native.WatchedObjects", sizeof(struct module_watch), 0,
-                               Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE | Py_TPFLAGS_HAVE_GC, parts};
+                               Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE | Py_TPFLAGS_HAVE_GC, slots};
     static PyMethodDef functions[] = {
         {"current_watch", get_current, METH_NOARGS, "The watch that sees this thread's writes, or None."},
         {"mark_named", mark_named, METH_VARARGS, "(list[, bool]): have the state refer to these objects by name, or no longer."},

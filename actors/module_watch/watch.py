@@ -1,5 +1,9 @@
 """The watch over the modules of one App, which undoes a handler's changes to them, and fails the
-handler. __init__.py states the rule, and defines its terms.
+handler.
+
+A *section* is one run of the app's code, such as a transaction. A *barrier* reports the writes to
+one object. An object is *listed* if `App(scratch=...)` names it: its changes are undone too, but
+fail no handler. __init__.py gives the reasons.
 
 A watch starts when a machine first needs the App, so clients and workers notice nothing. It sees the
 writes of one thread, and only while it is the *current* watch: that of the build which was loaded last,
@@ -45,12 +49,14 @@ class ModuleWatch(_native.WatchedObjects):
         self._shapes = shapes
         self._scratch = tuple(scratch)
         self._packages = frozenset(packages) - {str(namespace.get("__name__")).partition(".")[0]}
+        """The top-level packages of the build, apart from the one that creates the App."""
         self._libraries = self._packages.intersection(self._scratch)
-        """The packages of the build that are left alone, as any library is."""
+        """The packages that `scratch` names as a whole. They are left alone, as any library is."""
         self._are_watched: dict[str, bool] = {}
         self._walk: Walk | None = None
         self._imports = RunningImports(self.is_watched)
         self.lists_objects = not self._libraries.issuperset(self._scratch)
+        """Whether `scratch` names anything besides whole packages."""
         self.noted: dict[str, str] | None = None
         """None, unless a check wants a list of all changes. Changes then fail no handler, and this
         maps the name of each changed object to the first line that changed it."""
@@ -91,20 +97,23 @@ class ModuleWatch(_native.WatchedObjects):
         named = self._names.modules
         packages = {name.partition(".")[0] for name in named} - {OWN} | self._packages
         loaded: dict[str, Any] = sys.modules.copy()
-        others = {
+        in_packages = {
             name: module
             for name, module in loaded.items()
             if name.partition(".")[0] in packages and issubclass(type(module), ModuleType)
         }
-        return [*named.values(), *(others[name] for name in sorted(others.keys() - named.keys()))]
+        further_names = sorted(in_packages.keys() - named.keys())
+        return [*named.values(), *(in_packages[name] for name in further_names)]
 
     def _error_for(
-        self, found: dict[str, str], *, is_of_import: bool, has_iterator: bool
+        self, lines_by_name: dict[str, str], *, is_of_import: bool, has_iterator: bool
     ) -> ModuleChanged:
-        names = [*found][:NAMES_SHOWN_MAX]
-        places = ", ".join(f"{name} (at {found[name]})" if found[name] else name for name in names)
+        names = [*lines_by_name][:NAMES_SHOWN_MAX]
+        changed = ", ".join(
+            f"{name} (at {lines_by_name[name]})" if lines_by_name[name] else name for name in names
+        )
         text = (
-            f"it has changed {places}, and every handler must find the modules as their import left "
+            f"it has changed {changed}, and every handler must find the modules as their import left "
             "them: keep what changes in a field of an actor, and store a copy.deepcopy of a constant "
             f"that is to change. If this is a memo or a buffer, write {scratch_option(names)}, and the "
             "change is undone instead"
@@ -147,25 +156,28 @@ class ModuleWatch(_native.WatchedObjects):
 
     def judge(self, writes: list[tuple[Any, ...]], compared: list[tuple[object, object]]) -> None:
         """Raise ModuleChanged if a section leaves a change that is not listed. `compared` has the objects
-        without a barrier whose memory has changed, each with its former content."""
+        without a barrier whose memory has changed, each with its former content. That content is
+        None for an iterator, which cannot be set back."""
         name_of = self._started_walk.name_of
-        found: dict[str, str] = {}
+        lines_by_name: dict[str, str] = {}
         lasting = [*lasting_writes(map(Write._make, writes))]
         for write in lasting:
             line = f"{file_name(write.code.co_filename)}:{write.line}" if write.code else ""
-            found.setdefault(name_of(write.subject, write.key), line)
+            lines_by_name.setdefault(name_of(write.subject, write.key), line)
         has_iterator = any(content is None for _, content in compared)
         for subject, content in compared:
             # A change is allowed if `App(scratch=...)` lists the object and its content can be put
             # back.
             can_be_undone = content is not None and (self.number_of(subject) or 0) & LISTED
             if not can_be_undone and has_changed(subject, content):
-                found.setdefault(name_of(subject, None), "")
+                lines_by_name.setdefault(name_of(subject, None), "")
         if self.noted is not None:
-            self.noted = found | self.noted
-        elif found:
+            self.noted = lines_by_name | self.noted
+        elif lines_by_name:
             is_of_import = any(write.is_of_import for write in lasting)
-            raise self._error_for(found, is_of_import=is_of_import, has_iterator=has_iterator)
+            raise self._error_for(
+                lines_by_name, is_of_import=is_of_import, has_iterator=has_iterator
+            )
 
     def may_read_listed(self, cache: object, arguments: object, named: object) -> bool:
         """See `Inputs.may_be_listed`."""
@@ -185,7 +197,9 @@ class ModuleWatch(_native.WatchedObjects):
         removed from `sys.modules`, so that they run again, as they would on a replica that has
         restarted."""
         finished = {
-            name: each for name, each in self._imports.end(module).items() if self.is_watched(name)
+            name: imported
+            for name, imported in self._imports.end(module).items()
+            if self.is_watched(name)
         }
         if finished:
             self.add_modules([*map(vars, finished.values())])

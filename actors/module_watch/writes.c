@@ -112,7 +112,9 @@ int save_entry(struct module_watch *watch, struct module_write write, PyObject *
     write.key = key;
     if (!is_new && PyDict_GetItemRef(write.subject, key, &write.old) < 0)
         PyErr_Clear(); /* the write itself fails for that key's `__hash__` or `__eq__` */
-    return (!is_new && !write.old) || append_write(watch, write);
+    if (!is_new && !write.old) /* there is no value to save */
+        return 1;
+    return append_write(watch, write);
 }
 
 int save_attribute(struct module_watch *watch, struct module_write write, PyObject *name)
@@ -184,6 +186,7 @@ static int remove_added_key(PyObject *dict, PyObject *key)
         if (!new_item)
             return 0;
         int is_removed = PyTuple_GET_ITEM(new_item, 0) == key;
+        /* If the newest key was another one, put that back. */
         int done = is_removed || PyDict_SetItem(dict, PyTuple_GET_ITEM(new_item, 0), PyTuple_GET_ITEM(new_item, 1)) == 0;
         Py_DECREF(new_item);
         if (is_removed || !done)
@@ -234,9 +237,10 @@ static int undo_write(const struct module_watch *watch, struct module_write *wri
             return PyObject_SetAttr(subject, write->key, write->old) == 0;
         return write->old ? PyDict_SetItem(subject, write->key, write->old) == 0 : remove_added_key(subject, write->key);
     case SAVED_RESULT:
-        /* Keep a cached result, unless it is fleeting (caches.c), or the section has made an unlisted write and has not
-         * passed its check. */
-        return (!write->is_fleeting && (watch->has_passed || !watch->has_unlisted)) || forget_result(subject, write->key);
+        /* The section has failed if it has made an unlisted write, and has not passed its check since. */
+        if (write->is_fleeting || (watch->has_unlisted && !watch->has_passed))
+            return forget_result(subject, write->key);
+        return 1;
     case SAVED_ORDER:
         return restore_order(subject, write->old);
     case SAVED_SLOT:
@@ -295,10 +299,11 @@ int undo_listed_writes(struct module_watch *watch, size_t kept)
             release_write(write);
     }
     /* Close the gaps in the log: a released write has no subject. */
+    size_t count = kept;
     for (size_t at = kept; at < watch->count; at++)
         if (watch->writes[at].subject)
-            watch->writes[kept++] = watch->writes[at];
-    watch->count = kept;
+            watch->writes[count++] = watch->writes[at];
+    watch->count = count;
     watch->is_busy--;
     return done;
 }

@@ -27,6 +27,11 @@ converted state. Each build names a cluster version, whose *rules* are named beh
   on all replicas, whether or not they have prepared for it.
 - After a refusal, the old build is active and loaded, and the state is as it was. It only notes
   the refusal, so that neither a restart nor a new leader tries that build again.
+
+The machine enters this file at `change_build`, which reads the entry and runs an `Activation`. The
+functions after that class run the migrations (`migrate`), create the judge (`_transfer`), and begin
+a preparation (`preparation_for`). A *build record* (`BuildRecord`) names a build and its cluster
+version. A `build` of type bytes is such a record in its encoded form.
 """
 
 from collections import Counter
@@ -148,7 +153,11 @@ class Request:
 
 
 def change_build(machine: Upgradable, kind: int, body: BuildBody, *, is_skipped: bool) -> None:
-    """Switch to the build that a TERM_START or UPGRADE entry names, if any."""
+    """Switch to the build that a TERM_START or UPGRADE entry names, if any.
+
+    Two kinds of entry only record a refusal: one that an operator has skipped (`is_skipped`), and
+    one in which the leader says that it has refused the build before proposing it.
+    """
     if is_skipped:
         _abort(machine, body.record)
     elif body.refusal:
@@ -197,8 +206,11 @@ def _note_refusal(
     name = evolve(record, rules=machine.active_rules.version).name_beside(active)
     machine.refused_name = name
     machine.refused_build = reason[:REFUSAL_MAX]
-    is_other = active is not None and (name != record.name or not record.is_called(active.name))
-    if is_rollout and is_other and Rules(record.rules).refusals_remembered:
+    # The active build must never be marked as withdrawn. A build may have several names.
+    is_other_build = active is not None and (
+        name != record.name or not record.is_called(active.name)
+    )
+    if is_rollout and is_other_build and Rules(record.rules).refusals_remembered:
         state = machine.state
         state.withdrawn_build = name
         # Under older rules, snapshots have no field for the reason.
@@ -288,8 +300,8 @@ class Activation:
         report.changes_values = any((*changes, *losses)) or self._may_hide_changes()
 
     def _may_hide_changes(self) -> bool:
-        """Return whether other code has taken over under rules that let values change without a
-        report."""
+        """Return whether values may have changed although the report lists nothing. That is so if
+        other code has taken over under older rules, whose judge does not compare the values."""
         if self.transfer is None or self._is_same_build():
             return False
         rules = self.request.rules
@@ -309,9 +321,8 @@ class Activation:
         """Judge the new App, convert the state, and give both to the machine. Raise ActorsError to
         refuse the build.
 
-        In order, it makes the checks that need no conversion, stops there if the App stays the
-        same, runs the inverses of migrations for a rollback, has the judge examine the state,
-        converts the state, and notes which migrations have to run.
+        The checks that need no conversion come first. If the App stays the same, they are usually
+        all that there is to do.
 
         `app.written` is the App as its author defined it. `numbered` is the same App with the ids
         that this log gives to its names.
@@ -325,24 +336,34 @@ class Activation:
         check_jobs_can_continue(self.old_state.jobs, machine.active_rules, request.rules)
         is_same_app = app.written is self.old_app.written
         resets_fields = build_change.resets_fields(app, machine.active_rules, request.rules)
-        moves_instants = build_change.changed_zone_files(self.old_state.build, request.build)
+        changes_zone_files = build_change.changed_zone_files(self.old_state.build, request.build)
         # The same code needs no conversion, unless new rules reset fields or new time zone files
         # change what its datetimes mean.
-        if is_same_app and not (resets_fields or moves_instants):
+        if is_same_app and not (resets_fields or changes_zone_files):
             self._check_datetimes(app)
             return
 
         old_build = self.old_state.build
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
-        source = self._undo_migrations(numbered)
+        # For a rollback, the inverses of migrations run first, on a copy of the state.
+        source_state = self._undo_migrations(numbered)
         RUNNING_ENTRY.zone_files = build_change.conversion_zone_files(old_build, request.build)
         try_upcasters(self.old_app, numbered, request.rules)
+
+        # Have the judge examine the state, and convert the state if the judge accepts.
         self.transfer = _transfer(
-            machine, numbered, request, source, is_rollout=not request.withdrawn, undone=self.undone
+            machine,
+            numbered,
+            request,
+            source_state,
+            is_rollout=not request.withdrawn,
+            undone=self.undone,
         )
         judge = self.transfer and self.transfer.judge
         prepared = self._finish_preparation(app)
         state = self._judge(self.transfer, prepared) if self.transfer else self.old_state
+        # The old indexes describe the old state, and not a copy that the inverses have changed.
+        reusable_indexes = self.old_indexes if source_state is self.old_state else None
         self.takeover = build_change.take_over(
             self.old_app,
             app,
@@ -350,29 +371,37 @@ class Activation:
             machine.limits,
             machine.seed,
             request.build,
-            self.old_indexes if source is self.old_state else None,
+            reusable_indexes,
             prepared.actors,
             compares_types=judge is None or judge.compares_types,
         )
+
+        # Give the machine the new build, and note which migrations have to run.
         machine.app = app
         machine.state = self.takeover.state
         if self.transfer is not None and self.verdict is not None:
             self.transfer.return_timers(self.verdict.plan, machine.state)
-        for pending in self.undone.timers:
-            pending.put_into(machine.state.timers)
+        for timer in self.undone.timers:  # The inverses of migrations have restored these.
+            timer.put_into(machine.state.timers)
         if judge is not None:
             self.migrations = judge.pending
         elif self.old_record is not None:  # A log's first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
 
-    def _undo_migrations(self, older: App) -> State:
+    def _undo_migrations(self, older_app: App) -> State:
         """Run the inverses of the migrations that a rollback withdraws, and return the state to
-        convert. If any have run, that is a copy. Raises BuildRefused."""
+        convert. If any have run, that is a copy. Raises BuildRefused.
+
+        The inverses are code of the active build, which is `old_app` although it is the newer one
+        here. `older_app` is the build that the rollback returns to.
+        """
         machine, request, stored = self.machine, self.request, self.old_state
         if request.undoes_migrations and not goes_back(request.record, stored):
-            check_undoing(self.old_app, older, stored)
-        names = invertible_migrations(self.old_app, older)
-        if not (names and request.rules.conversions_inverted and request.is_rollback_of(stored)):
+            check_undoing(self.old_app, older_app, stored)
+        migrations = invertible_migrations(self.old_app, older_app)
+        if not migrations or not request.rules.conversions_inverted:
+            return stored
+        if not request.is_rollback_of(stored):
             return stored
         machine.stop_preparing()
         with way_back_to(request.record, stored, machine.load).in_active_build():
@@ -381,7 +410,7 @@ class Activation:
                 machine.state = copy
                 executor = machine.renew_executor(_limits_of_migrations(machine))
                 run = partial(_run_in_active_build, machine, executor)
-                self.undone = undo(names, self.old_app, older, stored, copy, run)
+                self.undone = undo(migrations, self.old_app, older_app, stored, copy, run)
             finally:
                 machine.state = stored
                 machine.renew_executor(indexes=self.old_indexes)
@@ -454,7 +483,12 @@ class Activation:
         return self.machine.state.timers.checkpoint(with_schedules=with_schedules)
 
     def _record_build(self) -> Switch:
-        """Record in the state which build is active, and to which build a rollback would return."""
+        """Record in the state which build is active, and to which build a rollback would return.
+        Return both sides of the switch, for cluster_versions.py.
+
+        If the code and the data files both stay, as when only the cluster version rises, the target
+        of a rollback stays too.
+        """
         request = self.request
         state = self.machine.state
         switch = Switch(
@@ -494,11 +528,11 @@ class Activation:
         state = switch.state
         previous = BuildRecord.read(state.previous_build)
         has_other_code = previous is not None and previous.name != self.request.record.name
-        code = state.previous_build if has_other_code else state.previous_code
+        last_other_code = state.previous_build if has_other_code else state.previous_code
         if self.request.withdrawn:
-            state.previous_build, state.previous_code = code, b""
+            state.previous_build, state.previous_code = last_other_code, b""
         else:
-            state.previous_build, state.previous_code = switch.old_build, code
+            state.previous_build, state.previous_code = switch.old_build, last_other_code
 
     def _is_same_build(self) -> bool:
         if self.old_record is None:
@@ -510,7 +544,9 @@ class Activation:
         """Undo the first two steps, after the migrations were rolled back."""
         machine = self.machine
         assert self.takeover is not None, "only another App has new migrations"
-        if not switch.old_rules.transactions:  # The two states share containers.
+        # The two states share containers. If the new build has begun to track them, and the old
+        # rules have no undo log, they must become plain containers again.
+        if not switch.old_rules.transactions:
             adoption.release_all(machine.app, switch.state)
         machine.app = self.old_app
         machine.state = self.old_state
@@ -589,17 +625,20 @@ def _run_migrations(
     routes = [machine.app.migrations[name] for name in names]
     machine.on_migrations({route.message_id: route.method.name for route in routes})
     timers = machine.state.timers
+    # A migration may take an old timer and set another in its place, which is its *successor*. The
+    # successor inherits the old timer's *cause*, its identity (machine_state/timer_causes.py).
     successors = TimerSuccessors(timers, timers.next_id)
     keeps_causes = executor.rules.timer_causes_kept
     on_timer_set = successors.note_set if keeps_causes else None
     former = None
     review = None
-    dropped: list[str] = []
+    dropped_values: list[str] = []
     if transfer is not None:
         is_strict = machine.app.is_strict_under(executor.rules)
         by_name = is_strict and executor.rules.values_compared
+        # This serves `former` and `take_timers`, with which a migration reads the previous build.
         former = FormerState(transfer.judge, transfer.timers, successors, is_strict, by_name)
-        review = partial(_review, transfer.judge, machine.state, former, successors, dropped)
+        review = partial(_review, transfer.judge, machine.state, former, successors, dropped_values)
     with serving_former_state(former):
         failure = executor.migrate(routes, review, on_timer_set)
     if failure and former is not None and former.lacked_a_field:
@@ -607,7 +646,7 @@ def _run_migrations(
     if not failure and machine.app.is_strict_under(executor.rules):
         machine.release.warnings += _ended_schedules(machine, successors)
     if not failure and former is not None:
-        machine.dropped_values = dropped
+        machine.dropped_values = dropped_values
     if keeps_causes and not failure:
         successors.pass_on_causes()
     machine.migration_error = executor.last_error
@@ -632,8 +671,8 @@ def _review(
 def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[str]:
     """Warn of the schedules that the migrations have replaced with single timers."""
     timers = machine.state.timers
-    single = successors.replaced_schedules() - timers.schedules.keys()
-    counts = Counter(timers.by_id[id].message_id for id in single if id in timers.by_id)
+    single_runs = successors.replaced_schedules() - timers.schedules.keys()
+    counts = Counter(timers.by_id[id].message_id for id in single_runs if id in timers.by_id)
     return [
         f"A migration turns {counted(count, 'schedule')} into a single run of "
         f"{machine.app.timers[id].method.name}. Unless that method starts the schedule again, call "
@@ -657,6 +696,7 @@ def _transfer(
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
         return None
+    # `way_back` is what the judge needs if the switch is a rollback (judging/way_back.py).
     way_back = evolve(way_back_to(record, state, machine.load), undone=undone or UndoneMigrations())
     if request.undoes_migrations:
         way_back = evolve(way_back, options="--now --undo-migrations")
@@ -691,8 +731,12 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         # The inverses of migrations run first, and would change the actors that are prepared.
         if invertible_migrations(machine.app, new):
             return None
-        classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
-        request = Request(record, build, "", may_drop, classes)
+        droppable_classes: tuple[str, ...] = ()
+        if may_drop:
+            droppable_classes = tuple(actor.name for actor in machine.app.actor_types.values())
+        request = Request(
+            record, build, withdrawn="", may_drop=may_drop, dropped_classes=droppable_classes
+        )
         # Hide the timers from this judge. They are judged at the entry, since that may mean
         # examining each of them.
         transfer = _transfer(machine, new, request, evolve(state, timers=Timers()))
@@ -711,4 +755,4 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
     except ActorsError:
         return None
     finally:
-        machine.load(machine.build)
+        machine.load(machine.build)  # Handlers import from the build that was loaded last.

@@ -8,6 +8,9 @@ snapshot of an older version has no place for. So when that rule ends, the table
 `ADAPTATIONS` lists every such change. Each row names a rule, says whether the rule must begin,
 continue or end, and gives the function to run. The rows run in order, and that order is replicated:
 add new rows at the end of their stage.
+
+The table is at the end of the file, and is the place to start. Most functions above it empty one
+part of the state when its rule ends. protocol/rules.py explains each rule.
 """
 
 from collections.abc import Callable
@@ -111,6 +114,7 @@ def _end_quarantines_for_new_code(switch: Switch) -> None:
 
 
 def _unpark_timers(switch: Switch) -> None:
+    """Give another try to the timers that were *parked*, which means held back after a failure."""
     timers = switch.state.timers
     for id in list(timers.parked):
         timers.unpark(id)
@@ -127,8 +131,9 @@ def _follow_new_zones(switch: Switch) -> None:
 
 def _remember_migrations(switch: Switch) -> None:
     """Record which migrations the old build has applied, and what their code reads."""
-    # This also runs if the App stays the same, since another replica may have imported it anew and
-    # would then run it. Only the frozen judge needs the record.
+    # This also runs if the App stays the same. Another replica may have imported the same code
+    # anew, which gives it another App, and both must record the same. Only the judge of older
+    # releases (frozen/) needs the record.
     if switch.old_build and not switch.app.is_strict_under(switch.rules):
         switch.state.migrations = applied_by(switch.old_app, switch.old_state)
 
@@ -208,10 +213,10 @@ def _forget_notes_on_builds(switch: Switch) -> None:
 
 def _forget_unused_key_types(switch: Switch) -> None:
     """Forget the former key types of actor classes that no retained event needs any more."""
-    # A judge does this too. But the same code gets a judge only on a replica that has imported it
-    # anew, and all replicas must agree.
+    # A judge does this too. But if the code stays the same, only a replica that has imported it
+    # anew runs a judge. Doing it here as well makes all replicas agree.
     state = switch.state
-    floor_index, _, _ = state.events.floor
+    floor_index, _, _ = state.events.floor  # The retained events begin here.
     in_use = (former for former in state.former_keys if former.until_index > floor_index)
     state.former_keys = tuple(in_use) if state.events else ()
 
@@ -230,7 +235,8 @@ def _forget_admissions(switch: Switch) -> None:
 
 def _end_admissions_to_missing_actors(switch: Switch) -> None:
     """Make the wills for deleted actors pass their guard again. A will that was admitted for one
-    actor must not run unchecked on the next actor with that key."""
+    actor must not run unchecked on the next actor with that key. A *will* is a command that a
+    client has left to be run when it is gone."""
     state = switch.state
     for id, route in switch.app.commands.items():
         if not route.method.leaves or route.actor.is_keyless:
@@ -257,7 +263,7 @@ def _follow_rates(switch: Switch) -> None:
     state = switch.state
     if state.timers.throttles.not_before_ns:
         options = options_by_id(switch.app.numbered(state.ids).messages)
-        intervals_ns = {id: each.interval_ns for id, each in options.items()}
+        intervals_ns = {id: option.interval_ns for id, option in options.items()}
         state.timers.throttles.follow_rates(intervals_ns, state.time_ns)
 
 
@@ -289,7 +295,9 @@ def _number_objects(switch: Switch) -> None:
     """Give serial numbers to the objects of each actor that has undeclared fields."""
     for id, actor in switch.app.actor_types.items():
         instances = switch.state.actors.get(id)
-        for instance in instances.values() if instances and actor.graph_codec.is_always else ():
+        if not instances or not actor.graph_codec.is_always:
+            continue
+        for instance in instances.values():
             _native.begin_serials(switch.app.shapes.classes[actor.cls], instance)
 
 

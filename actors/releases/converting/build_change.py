@@ -15,6 +15,11 @@ the new code cannot read the state, the conversion raises and nothing changes.
 
 A container is *tracked* if its writes go to the undo log. That depends on the declared types of the
 class that holds it, so the new build has to track the containers that it takes over.
+
+Start at `take_over`, which lists the steps. `old` and `new` are the Apps of the two builds. `build`
+is the new build's encoded record, and `state.build` that of the old one. Each record names a
+cluster version, whose *rules* say how leftfold behaves. A *judge* has usually examined the stored
+values before, and accepted the new build.
 """
 
 from collections.abc import Mapping
@@ -74,7 +79,7 @@ class Takeover:
     _sharing: dict[int, Table[bytes, Any]] = attrs.Factory(dict[int, Table[bytes, Any]])
     """The actors that may share containers with the old state, by type."""
 
-    def undo(self, old: App, former: State) -> bool:
+    def undo(self, old: App, old_state: State) -> bool:
         """Give the old build back its indexes and its tracking of containers, after every change
         has been rolled back. Return False if that is not possible, so that the caller has to build
         them again."""
@@ -83,10 +88,10 @@ class Takeover:
         for id, sources in self._sources.items():
             for name, source in sources.items():
                 source.take(self.indexes[id][name])
-        for id, sharing in self._sharing.items():
-            instances = former.actors[id]
-            if sharing is not self.state.actors[id]:
-                instances = Table((key, instances[key]) for key in sharing)
+        for id, sharing_actors in self._sharing.items():
+            instances = old_state.actors[id]
+            if sharing_actors is not self.state.actors[id]:  # Only some actors of the type share.
+                instances = Table((key, instances[key]) for key in sharing_actors)
             old.shapes.classes[old.actor_types[id].cls].track(instances, True)
         return True
 
@@ -133,7 +138,7 @@ def take_over(
     The steps are:
 
     1. Check that the new classes fit the stored ones.
-    2. Collect the `moved` actors, which need no encoding: they were `prepared`, or can be copied.
+    2. Collect the `ready` actors, which need no encoding: they were `prepared`, or can be copied.
     3. Take the rest of the state through a snapshot.
     4. If the time zone files have changed, renew the actors whose datetimes that affects.
     5. Build the indexes. This happens even without `old_indexes`, since it checks the unique ones.
@@ -146,26 +151,27 @@ def take_over(
     if compares_types:
         state = check_fits(old, new, state)
     else:
-        state = _without_unused_host(old, new, state)
+        state = _without_keyless_actor(old, new, state)
     if state.quarantined or not rules.transactions:
         old_indexes = None
     RUNNING_ENTRY.zone_files = conversion_zone_files(state.build, build)
-    moved = _without_encoding(old, new, state, build, old_indexes, prepared)
-    converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved, compares_types)
-    if files := changed_zone_files(state.build, build):
+    ready = _without_encoding(old, new, state, build, old_indexes, prepared)
+    converted = _through_snapshot(old, new, state, limits, seed, build, ids, ready, compares_types)
+    if zone_files := changed_zone_files(state.build, build):
         for id, actor in sorted(new.actor_types.items()):
-            if instances := renewed(actor, converted.actors.get(id, {}), *files):
+            if instances := renewed(actor, converted.actors.get(id, {}), *zone_files):
                 converted.actors[id] = instances
-                moved[id] = Actors(instances, {}, untracked=instances)
+                ready[id] = Actors(instances, {}, untracked=instances)
     RUNNING_ENTRY.zone_files = zone_files_of(build, rules)
-    filled = {id: actors.indexes for id, actors in moved.items()}
-    new_indexes = _indexed(new, converted, rules, filled, checks=True)
+    filled_indexes = {id: actors.indexes for id, actors in ready.items()}
+    new_indexes = _build_indexes(new, converted, rules, filled_indexes, checks=True)
     if old_indexes is None:
         return Takeover(converted)
     for id, instances in converted.actors.items():
         shape = new.shapes.classes[new.actor_types[id].cls]
-        shape.track(moved[id].untracked if id in moved else instances, True)
-    return Takeover(converted, new_indexes, filled, {id: moved[id].untracked for id in moved})
+        shape.track(ready[id].untracked if id in ready else instances, True)
+    sharing = {id: actors.untracked for id, actors in ready.items()}
+    return Takeover(converted, new_indexes, filled_indexes, sharing)
 
 
 def _without_encoding(
@@ -180,24 +186,29 @@ def _without_encoding(
     those that only have to take their new classes."""
     values_are_exact = is_exact(state, build) and not state.quarantined
     checks_defaults = rules_of(build).stored_values_checked
-    moved: dict[int, Actors] = {}
+    ready: dict[int, Actors] = {}
     for id, instances in state.actors.items():
         if not instances:
             continue
-        before = old.actor_types[id]
+        old_actor = old.actor_types[id]
         plans = plans_for(old, new, id, is_exact=values_are_exact, checks_defaults=checks_defaults)
-        kept: dict[str, _native.Index] = {}
+        kept_indexes: dict[str, _native.Index] = {}
         if old_indexes and plans:
-            kept = still_valid(old_indexes[id], before, new.actor_types[id], state, rules_of(build))
+            kept_indexes = still_valid(
+                old_indexes[id], old_actor, new.actor_types[id], state, rules_of(build)
+            )
         if id in prepared:
-            moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
-        elif plans is not None and not before.graph_codec.is_needed_in(instances):
-            # An actor may lack an attribute that a handler has deleted. The type then goes through
-            # the snapshot, whose writer leaves that field out.
+            ready[id] = attrs.evolve(prepared[id], indexes=kept_indexes | prepared[id].indexes)
+        elif plans is not None and not old_actor.graph_codec.is_needed_in(instances):
+            # C copies only trees of declared values, so no actor may need the codec for graphs.
+            # An actor may also lack an attribute that a handler has deleted. The type then goes
+            # through the snapshot, whose writer leaves that field out.
             with suppress(AttributeError):
-                made = _native.convert_instances(as_written(before, instances, state), plans, True)
-                moved[id] = Actors(made, kept, untracked=made)
-    return moved
+                copies = _native.convert_instances(
+                    as_written(old_actor, instances, state), plans, True
+                )
+                ready[id] = Actors(copies, kept_indexes, untracked=copies)
+    return ready
 
 
 def _through_snapshot(
@@ -208,20 +219,20 @@ def _through_snapshot(
     seed: int,
     build: bytes,
     ids: dict[str, int],
-    moved: Mapping[int, Actors],
+    ready: Mapping[int, Actors],
     compares_types: bool,
 ) -> State:
     """Write the rest of the state with the old build and read it with the new one. Then add the
-    `moved` actors, and the parts that no build reads differently."""
+    `ready` actors, and the parts that no build reads differently."""
     timers = state.timers
-    messages = {id for id, _ in timers.by_id.kinds()}
-    keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in messages)
+    message_ids = {id for id, _ in timers.by_id.kinds()}
+    keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in message_ids)
     empty = writer.empty(limits)
     rest = attrs.evolve(
         state,
         build=build,
         ids=ids,
-        actors={id: each for id, each in state.actors.items() if id not in moved},
+        actors={id: instances for id, instances in state.actors.items() if id not in ready},
         timers=_effects_to_check(old, new, state, build) if keeps_timers else timers,
         **{name: getattr(empty, name) for name in SHARED_PARTS},
     )
@@ -237,18 +248,24 @@ def _through_snapshot(
     if keeps_timers:
         converted.timers = timers
         timers.wake()
-    converted.actors |= {id: actors.instances for id, actors in moved.items()}
+    converted.actors |= {id: actors.instances for id, actors in ready.items()}
     return converted
 
 
 def _effects_to_check(old: App, new: App, state: State, build: bytes) -> Timers:
     """Return the pending effects that the new build might not be able to read. The timers pass to
     it as they are, so only these effects go through the snapshot, as a check."""
-    effects, index = Timers(), state.timers.effects
-    if not index.by_key or not (doubtful := doubtful_effects(old, new)):
+    effects = Timers()
+    pending = state.timers.effects
+    if not pending.by_key:
         return effects
-    is_by_class = all(rules_of(each).effects_reloaded_by_class for each in (state.build, build))
-    for id in index.timers_holding(doubtful) if is_by_class else index.by_key.values():
+    doubtful = doubtful_effects(old, new)
+    if not doubtful:
+        return effects
+    # Older rules check all pending effects as soon as one class is in doubt.
+    is_by_class = all(rules_of(side).effects_reloaded_by_class for side in (state.build, build))
+    ids = pending.timers_holding(doubtful) if is_by_class else pending.by_key.values()
+    for id in ids:
         effects.by_id.put(state.timers.by_id[id])
     return effects
 
@@ -264,7 +281,7 @@ def keep_indexes(
         id: still_valid(old_indexes[id], actor, actor, state, rules)
         for id, actor in app.actor_types.items()
     }
-    return _indexed(app, state, rules, filled, checks=False)
+    return _build_indexes(app, state, rules, filled, checks=False)
 
 
 def still_valid(
@@ -272,25 +289,27 @@ def still_valid(
 ) -> dict[str, _native.Index]:
     """Return those of the old class's indexes that the new class would fill in the same way under
     `rules`, given that the fields keep their values."""
-    former = rules_of(state.build)
+    old_rules = rules_of(state.build)
     # No index stays valid if only one of the two sides orders the actors' keys by their parts.
-    if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
+    if (order_of(old, old_rules).parts is None) != (order_of(new, rules).parts is None):
         return {}
-    before = indexes.kept(old, former)
-    after = indexes.kept(new, rules)
+    old_specs = indexes.kept(old, old_rules)
+    new_specs = indexes.kept(new, rules)
     valid: dict[str, _native.Index] = {}
     for name, index in built.items():
-        if name not in after or index.had_duplicates():
+        if name not in new_specs or index.had_duplicates():
             continue
-        old_layouts = [field.layout for field in before[name].fields]
-        new_layouts = [field.layout for field in after[name].fields]
-        becomes_unique = after[name].is_unique and not before[name].is_unique
+        old_layouts = [field.layout for field in old_specs[name].fields]
+        new_layouts = [field.layout for field in new_specs[name].fields]
+        becomes_unique = new_specs[name].is_unique and not old_specs[name].is_unique
         if old_layouts == new_layouts and not becomes_unique:
             valid[name] = index
     return valid
 
 
-def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool) -> Indexes:
+def _build_indexes(
+    app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool
+) -> Indexes:
     """Build all indexes of an App. Those in `filled` are not computed again: their entries are
     moved over at the end, when nothing can fail any more."""
     built = {
@@ -307,7 +326,7 @@ def check_fits(old: App, new: App, state: State) -> State:
     """Raise SnapshotRefused if `new` lacks or would misread a class. Return the state to
     convert."""
     if rules_of(state.build).functions_removable:
-        state = _without_unused_host(old, new, state)
+        state = _without_keyless_actor(old, new, state)
     reader.check_fits(new, writer.header(old, state, 0), guesses_renames=guesses_renames(state))
     return state
 
@@ -366,7 +385,7 @@ def resets_fields(app: App, old_rules: Rules, rules: Rules) -> bool:
     return goes_back and any("__has_computed__" in vars(a.cls) for a in app.actor_types.values())
 
 
-def _without_unused_host(old: App, new: App, state: State) -> State:
+def _without_keyless_actor(old: App, new: App, state: State) -> State:
     """Remove the made-up actor that hosts an App's standalone functions, if the new build has no
     functions. It has no fields, so nothing is lost."""
     unused = [

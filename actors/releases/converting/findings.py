@@ -29,7 +29,7 @@ def converting(
 ) -> Generator[None]:
     """Put in force the rules and settings for converting some actors to another build, as the
     writer and the reader do for a whole snapshot."""
-    running = attrs.evolve(RUNNING_ENTRY)
+    saved_entry = attrs.evolve(RUNNING_ENTRY)
     RUNNING_ENTRY.rules = rules
     RUNNING_ENTRY.sorts_sets = sorts_sets
     RUNNING_ENTRY.makes_utc = makes_utc
@@ -37,7 +37,7 @@ def converting(
         with more_depth(), decoding_other_build(old_schema):
             yield
     finally:
-        RUNNING_ENTRY.become(running)
+        RUNNING_ENTRY.become(saved_entry)
 
 
 class Holders(dict[T, Instances]):
@@ -80,9 +80,16 @@ class Check(Protocol):
     """A judge's check of one actor type, as a preparation runs it."""
 
     @property
-    def findings(self) -> Findings: ...
+    def findings(self) -> Findings:
+        """What the check has found so far."""
+        ...
 
     @property
-    def converts(self) -> bool: ...
+    def converts(self) -> bool:
+        """Whether `examine` also converts the actors, as it does if upcasters or hooks run."""
+        ...
 
-    def examine(self, batch: Instances) -> Instances: ...
+    def examine(self, batch: Instances) -> Instances:
+        """Examine some actors, and add the results to `findings`. Return the actors to go on with,
+        which have the new build's classes if the check `converts`."""
+        ...

@@ -14,6 +14,11 @@ From cluster version 11 on, a strict build gets enum members and NamedTuple fiel
 refused where that is impossible. Any other build gets them by number and position.
 
 In this file, a class's *heir* is the class of the same name in the new build.
+
+`FormerState` has two halves. The first answers `former` and `take_timers`. The second, from
+"Values" on, copies the values that those return: it makes one *copier* for each class of the
+previous build. An object that no new class can hold is returned as a namespace with the same
+attributes.
 """
 
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -121,39 +126,40 @@ class FormerState:
     def fields_of(self, actor: Any) -> FormerFields:
         """Implement `former`: the fields that this actor had in the previous build."""
         judge = self._judge
-        new, key = self._identify(actor)
-        instances = judge.state.actors.get(new.id)
+        new_type, key = self._identify(actor)
+        instances = judge.state.actors.get(new_type.id)
         stored = instances.get(key) if instances else None
         if stored is None:
-            raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
-        self.seen[new.id].add(key)
-        old = judge.old.actor_types[new.id]
-        check = judge.checks.get(new.id)
+            raise ContextMisuse(f"{named(new_type, key)} did not exist in the previous build")
+        self.seen[new_type.id].add(key)
+        old_type = judge.old.actor_types[new_type.id]
+        # The judge's check of this type knows which fields an upcaster has rewritten.
+        check = judge.checks.get(new_type.id)
 
         def read(name: str) -> object:
-            if name not in old.versions.fields:
+            if name not in old_type.versions.fields:
                 self.lacked_a_field = True
-                raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
+                raise AttributeError(f"{old_type.name} had no field {name!r} in the previous build")
             if check is not None and key in check.findings.rewritten.get(name, ()):
                 self._refuse(
-                    f"a migration asks `former` for the field {name} of {named(new, key)}, which "
+                    f"a migration asks `former` for the field {name} of {named(new_type, key)}, which "
                     "an upcaster has changed, and would get the unconverted value: read it from "
                     "the actor, or first activate a release that has the upcaster and not the "
                     "migration"
                 )
             # Only a field that the release converts or removes is sure to have its old value in
             # `stored` on every replica.
-            is_kept = old.version == new.version and name in new.versions.fields
-            is_converted = not is_kept or judge.loses_within(new.id, name)
+            is_kept = old_type.version == new_type.version and name in new_type.versions.fields
+            is_converted = not is_kept or judge.loses_within(new_type.id, name)
             if self._is_strict and not is_converted:
                 self._refuse(
-                    f"a migration asks `former` for {new.name}.{name}, which this release keeps, so "
+                    f"a migration asks `former` for {new_type.name}.{name}, which this release keeps, so "
                     "there is no copy of its old value: read it from the actor, before you change it"
                 )
             value = getattr(stored if is_converted else actor, name)
             if holds_objects(value):
                 self._refuse(
-                    f"a migration asks `former` for the field {name} of {named(new, key)}, which "
+                    f"a migration asks `former` for the field {name} of {named(new_type, key)}, which "
                     "holds shared or undeclared objects: keep the field in this release and read it "
                     "from the actor, or convert it with an upcaster"
                 )
@@ -173,19 +179,19 @@ class FormerState:
 
     def take_timers(self, actor: Any, method: str) -> list[FormerTimer]:
         """Implement `take_timers`: cancel and return this actor's timers for a former method."""
-        new, key = self._identify(actor)
-        id = self._timer_ids.get((new.id, method))
-        if id is None:
+        new_type, key = self._identify(actor)
+        message_id = self._timer_ids.get((new_type.id, method))
+        if message_id is None:
             return []  # A cluster that has skipped releases may never have had the method.
-        if id not in self._timers:
-            by_key = self._timers[id] = {}
-            for timer in self._former_timers.with_messages({id}):
+        if message_id not in self._timers:
+            by_key = self._timers[message_id] = {}
+            for timer in self._former_timers.with_messages({message_id}):
                 by_key.setdefault(timer.key, []).append(timer)
-        pending = map(self._former_timers.with_details, self._timers[id].pop(key, ()))
-        taken = [self._successors.note_taken(each, self._describe(each)) for each in pending]
-        for each in taken:
-            actor.context.cancel_timer(each.id)
-        return sorted(taken, key=lambda each: (each.due, each.id))
+        pending = map(self._former_timers.with_details, self._timers[message_id].pop(key, ()))
+        taken = [self._successors.note_taken(timer, self._describe(timer)) for timer in pending]
+        for former_timer in taken:
+            actor.context.cancel_timer(former_timer.id)
+        return sorted(taken, key=lambda timer: (timer.due, timer.id))
 
     def restore_timer(self, timer: FormerTimer, method: str, arguments: dict[str, Any]) -> None:
         """Implement `restore_timer`, which a migration itself cannot use."""
@@ -199,6 +205,7 @@ class FormerState:
 
     @cached_property
     def _timer_ids(self) -> dict[tuple[int, str], int]:
+        """The message ids of the previous build's timer methods, by actor type and method name."""
         routes = self._judge.old.timers.items()
         return {(route.actor.id, route.method.name.rpartition(".")[2]): id for id, route in routes}
 
@@ -231,10 +238,11 @@ class FormerState:
         copy = self._copy
         heir = self._classes.get(cls.__name__)
         if Enum in cls.__mro__:
-            return cache(partial(self._member, heir if heir and issubclass(heir, Enum) else None))
+            enum_heir = heir if heir and issubclass(heir, Enum) else None
+            return cache(partial(self._member, enum_heir))
         if is_record(cls):
             return self._record_copier(cls, heir)
-        if hasattr(cls, "_fields"):
+        if hasattr(cls, "_fields"):  # A NamedTuple.
             return self._tuple_copier(cls, heir if hasattr(heir, "_fields") else None)
         for mapping in MAPPINGS:
             if mapping in cls.__mro__:
@@ -254,44 +262,46 @@ class FormerState:
         value = member.value
         shown = f"{type(member).__name__}.{member.name}"
         if heir is None:
-            for other in self._new_classes:  # The enum may have been renamed to this one.
-                if issubclass(other, Enum) and would_misread(member, other):
-                    self._object_to(
+            for new_class in self._new_classes:  # The enum may have been renamed to this one.
+                if issubclass(new_class, Enum) and would_misread(member, new_class):
+                    self._refuse_misreading(
                         f"a migration reads {shown} as its value, {value!r}, which is another "
-                        f"member of {other.__name__}: keep the class {type(member).__name__} in "
+                        f"member of {new_class.__name__}: keep the class {type(member).__name__} in "
                         "the migration's module, and convert its members by name"
                     )
             return value
-        # `right` is the new member with the same name, and `holder` the one with the same value.
-        right, holder = namesake(member, heir), holder_of(value, heir)
-        if right is not None and self._by_name:
-            return right
-        if holder is not None and holder is not right:
-            self._object_to(
-                f"a migration reads {shown}, whose value {value!r} now stands for {holder.name}: "
+        same_name = namesake(member, heir)
+        same_value = holder_of(value, heir)
+        if same_name is not None and self._by_name:
+            return same_name
+        if same_value is not None and same_value is not same_name:
+            self._refuse_misreading(
+                f"a migration reads {shown}, whose value {value!r} now stands for {same_value.name}: "
                 "keep each member's name and value (a renamed one needs an alias, OLD = NEW)"
             )
-        return value if holder is None else holder
+        return value if same_value is None else same_value
 
     def _tuple_copier(self, cls: Any, heir: Any) -> Callable[[Any], object]:
         """Make the copier for a NamedTuple. If the heir's fields do not match, the copy is a
         namespace."""
         copy = self._copy
         if heir is None:
-            for other in self._new_classes:  # The class may have been renamed to this one.
-                if is_named_tuple(other) and would_misplace(cls, other):
-                    self._object_to(
+            for new_class in self._new_classes:  # The class may have been renamed to this one.
+                if is_named_tuple(new_class) and would_misplace(cls, new_class):
+                    self._refuse_misreading(
                         f"a migration reads a {cls.__name__}, whose fields have other places in "
-                        f"{other.__name__}: keep the name of the class in this release"
+                        f"{new_class.__name__}: keep the name of the class in this release"
                     )
             return lambda items: cls(*map(copy, items))
-        names: list[Any] = new_field_names(cls, heir)
+        new_names: list[Any] = new_field_names(cls, heir)
         if not self._by_name:
             return lambda items: heir(*map(copy, items))
-        if None in names or not {*heir._fields} <= {*names, *heir._field_defaults}:
+        loses_field = None in new_names
+        if loses_field or not {*heir._fields} <= {*new_names, *heir._field_defaults}:
+            # The heir cannot take all old fields, or needs one that the old class lacks.
             namespace = type(cls.__name__, (FormerKey,), {})
             return lambda items: namespace(**dict(zip(cls._fields, map(copy, items), strict=True)))
-        return lambda items: heir(**dict(zip(names, map(copy, items), strict=True)))
+        return lambda items: heir(**dict(zip(new_names, map(copy, items), strict=True)))
 
     def _record_copier(self, cls: type, heir: type | None) -> Callable[[Any], object]:
         """Make the copier for a record. The copy is an instance of the heir if that can hold all of
@@ -308,9 +318,9 @@ class FormerState:
 
         if heir is None or not is_record(heir):
             return as_namespace
-        old, was = _schema_of(cls)
-        new, now = _schema_of(heir)
-        if losing_fields(old, new, was, now):
+        old_schema, old_class = _schema_of(cls)
+        new_schema, new_class = _schema_of(heir)
+        if losing_fields(old_schema, new_schema, old_class, new_class):
             return as_namespace
         decode = state_decoder(heir)
 
@@ -322,14 +332,14 @@ class FormerState:
             except TypeError, msgspec.ValidationError:
                 return namespace(**fields)
 
-        comparison = FieldComparison(old, new, compares_names=self._by_name)
-        found = [fault for fault in comparison.fields(was, now, "") if fault.breaks]
-        if found:
-            is_curable = self._by_name and all(fault.is_about_names for fault in found)
-            return by_name if is_curable else as_namespace
+        comparison = FieldComparison(old_schema, new_schema, compares_names=self._by_name)
+        faults = [fault for fault in comparison.fields(old_class, new_class, "") if fault.breaks]
+        if faults:
+            only_names_differ = self._by_name and all(fault.is_about_names for fault in faults)
+            return by_name if only_names_differ else as_namespace
         return lambda record: decode(encode_body(record))
 
-    def _object_to(self, reason: str) -> None:
+    def _refuse_misreading(self, reason: str) -> None:
         """Refuse a value that matching by number or by position would turn into something with
         another name. Older rules allow that."""
         if self._by_name:
@@ -347,8 +357,9 @@ class FormerState:
         the modules of its migrations."""
         new = self._judge.new
         modules = (route.method.function.__globals__ for route in new.migrations.values())
-        named = [value for each in modules for value in each.values()]
-        found = [*_stored_classes(new, with_tuples=self._by_name), *named]
+        global_values = [value for module in modules for value in module.values()]
+        found = [*_stored_classes(new, with_tuples=self._by_name), *global_values]
+        # The order is reversed so that the first class of each name wins.
         return {cls.__name__: cls for cls in reversed(found) if isinstance(cls, type)}
 
 

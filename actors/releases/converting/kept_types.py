@@ -11,6 +11,8 @@ encoding and decoding would. So any type that this file does not know counts as 
 `plans_for` tries two routes. `shared_fields` is for an actor whose fields hold only built-in types,
 so that one plan is enough. Otherwise `_Comparison` walks the old and the new type side by side, and
 pairs up the app's classes inside them, each of which gets a plan.
+
+`doubtful_effects` uses the same comparison for the messages of pending effects.
 """
 
 import dataclasses
@@ -43,7 +45,7 @@ from ...table import dict_hint
 
 PLAIN = (int, float, str, bytes, bool, NoneType)
 CONTAINERS = (list, dict, tuple, Union, UnionType)
-OWN = ("__new__", "__getattribute__")
+BYPASSED_METHODS = ("__new__", "__getattribute__")
 """C bypasses these methods, so a class that defines its own has to be decoded."""
 BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
 FIELDS_MAX = 64
@@ -70,19 +72,22 @@ def plans_for(
     `checks_defaults` is false up to cluster version 8, which gives old actors the default of a new
     field even if that is not of the field's type.
     """
-    before = old.actor_types[actor_type]
-    after = new.actor_types[actor_type]
-    if (fields := shared_fields(before, after, checks_defaults)) is not None:
-        return {before.cls: (after.cls, before.cls, after.cls, fields)}
-    types = _Comparison()
-    if not (is_exact and _may_share(before, after) and types.keeps(before.cls, after.cls)):
+    old_actor = old.actor_types[actor_type]
+    new_actor = new.actor_types[actor_type]
+    if (fields := shared_fields(old_actor, new_actor, checks_defaults)) is not None:
+        return {old_actor.cls: (new_actor.cls, old_actor.cls, new_actor.cls, fields)}
+    comparison = _Comparison()
+    if not is_exact or not _may_share(old_actor, new_actor):
+        return None
+    if not comparison.keeps(old_actor.cls, new_actor.cls):
         return None
     plans: dict[type, Plan] = {}
-    for was, now in types.classes.items():
-        if issubclass(was, Enum):
-            plans[was] = {id(member): now(member.value) for member in was}
-        elif all(getattr(now, name) is getattr(object, name) for name in OWN):
-            plans[was] = now, old.shapes.classes[was], new.shapes.classes[now], types.fields[was]
+    for old_class, new_class in comparison.classes.items():
+        if issubclass(old_class, Enum):
+            plans[old_class] = {id(member): new_class(member.value) for member in old_class}
+        elif all(getattr(new_class, name) is getattr(object, name) for name in BYPASSED_METHODS):
+            old_shape, new_shape = old.shapes.classes[old_class], new.shapes.classes[new_class]
+            plans[old_class] = new_class, old_shape, new_shape, comparison.fields[old_class]
         else:
             return None
     return plans
@@ -93,26 +98,31 @@ def doubtful_effects(old: App, new: App) -> set[int]:
     be able to read."""
     lost = old.results_lost_in(new)
 
-    def is_kept(was: type) -> bool:
-        if (id := old.id_of(was)) is None or (now := new.messages.get(id)) is None:
-            return was is NoneType
-        versions = message_versions(was), message_versions(now)
-        return not any(each.current for each in versions) and _Comparison().keeps(was, now)
+    def is_kept(old_class: type) -> bool:
+        """Return whether the new build has this message class with the same fields, and neither
+        build gives it a version."""
+        id = old.id_of(old_class)
+        new_class = None if id is None else new.messages.get(id)
+        if new_class is None:
+            return old_class is NoneType  # An effect may have None as its result.
+        both_versions = message_versions(old_class), message_versions(new_class)
+        has_version = any(versions.current for versions in both_versions)
+        return not has_version and _Comparison().keeps(old_class, new_class)
 
-    def replies(app: App, message: type) -> set[int | None]:
+    def reply_ids(app: App, message: type) -> set[int | None]:
         return set(map(app.id_of, reply_types(message)))
 
-    def is_read_alike(route: Route, heir: Route) -> bool:
+    def is_read_alike(route: Route, new_route: Route) -> bool:
         return (
-            heir.method.kind == route.method.kind
-            and replies(old, route.message) <= replies(new, heir.message)
+            new_route.method.kind == route.method.kind
+            and reply_ids(old, route.message) <= reply_ids(new, new_route.message)
             and all(map(is_kept, (route.message, *reply_types(route.message))))
         )
 
     return {
         route.message_id
-        for name, route in old.results.items()
-        if name in lost or not is_read_alike(route, new.results[name])
+        for key, route in old.results.items()
+        if key in lost or not is_read_alike(route, new.results[key])
     }
 
 
@@ -123,37 +133,38 @@ def shared_fields(
     unchanged. Otherwise return None."""
     if not _may_share(old, new):
         return None
-    before = get_type_hints(old.cls, include_extras=True)
-    after = get_type_hints(new.cls, include_extras=True)
-    kept = attrs.fields_dict(old.cls).keys()
+    old_hints = get_type_hints(old.cls, include_extras=True)
+    new_hints = get_type_hints(new.cls, include_extras=True)
+    old_names = attrs.fields_dict(old.cls).keys()
     fields: list[Field] = []
     for field in attrs.fields(new.cls):
         name = field.name
-        if name in kept:
-            if before.get(name) != after.get(name) or not _is_plain(after.get(name)):
+        if name in old_names:
+            if old_hints.get(name) != new_hints.get(name) or not _is_plain(new_hints.get(name)):
                 return None
             fields.append((name, True))
-        elif checks_defaults and not _is_exact_default(field.default, after[name]):
+        elif checks_defaults and not _is_exact_default(field.default, new_hints[name]):
             return None
         elif type(field.default) in PLAIN:
             fields.append((name, True, field.default))
         else:
             return None
-    is_lossless = kept <= attrs.fields_dict(new.cls).keys()
+    is_lossless = old_names <= attrs.fields_dict(new.cls).keys()
     return tuple(fields) if is_lossless and len(fields) <= FIELDS_MAX else None
 
 
 def _is_exact_default(default: object, hint: Any) -> bool:
     """Return whether a default is a plain value of exactly the field's type. The 0 of a Decimal
     field is not: decoding would convert it."""
-    union = _bare(hint) if is_tagged_union(hint) else hint
+    union = _unwrapped(hint) if is_tagged_union(hint) else hint
     choices = get_args(union) if _origin(union) is Union else (hint,)
     return type(default) in PLAIN and type(default) in choices
 
 
 def _may_share(old: ActorType, new: ActorType) -> bool:
     """Return whether two actor classes have the same type of key and the same version, and are both
-    bare (`is_bare`), so that only their fields are left to compare."""
+    *bare*: an instance is nothing but its fields, and no code runs when one is set. Only the fields
+    are then left to compare."""
     is_same = old.key is new.key and old.version == new.version
     return is_same and is_bare(old.cls) and is_bare(new.cls)
 
@@ -183,21 +194,23 @@ class _Comparison:
         if dict_hint(old) and dict_hint(new):
             old = dict_hint(old)
             new = dict_hint(new)
-        old = _bare(old)
-        new = _bare(new)
+        old = _unwrapped(old)
+        new = _unwrapped(new)
         origin = _origin(old)
-        parts = get_args(old)
-        others = get_args(new)
-        if origin is not _origin(new) or len(parts) != len(others):
+        old_arguments = get_args(old)
+        new_arguments = get_args(new)
+        if origin is not _origin(new) or len(old_arguments) != len(new_arguments):
             return False
         if origin is Literal:
-            return old == new and all(type(value) in PLAIN for value in parts)
+            return old == new and all(type(value) in PLAIN for value in old_arguments)
         if origin is frozenset:
-            return old == new and _has_no_class(old)
-        if origin is set and not all(_has_no_class(part) or _is_enum(part) for part in parts):
+            return old == new and _holds_no_app_class(old)
+        if origin is set and not all(
+            _holds_no_app_class(argument) or _is_enum(argument) for argument in old_arguments
+        ):
             return False
         if origin in (list, dict, tuple, set, Union):
-            return all(map(self.keeps, parts, others))
+            return all(map(self.keeps, old_arguments, new_arguments))
         if old is Ellipsis or old in IMMUTABLE:
             return old is new
         if origin is not None or not isinstance(old, type) or not isinstance(new, type):
@@ -216,30 +229,32 @@ class _Comparison:
         kept with its type, and each new field needs a plain default of exactly its type."""
         if not _runs_no_code(old) or not _runs_no_code(new):
             return False
-        before, after = (get_type_hints(cls, include_extras=True) for cls in (old, new))
-        kept = _defaults(old).keys()
+        old_hints, new_hints = (get_type_hints(cls, include_extras=True) for cls in (old, new))
+        old_names = _defaults(old).keys()
         defaults = _defaults(new)
         fields = list[Field]()
         for name, default in defaults.items():
-            hint = after[name]
-            if name in kept and self.keeps(before[name], hint):
-                fields.append((name, _has_no_class(hint)))
-            elif name not in kept and _is_exact_default(default, hint):
+            hint = new_hints[name]
+            if name in old_names and self.keeps(old_hints[name], hint):
+                fields.append((name, _holds_no_app_class(hint)))
+            elif name not in old_names and _is_exact_default(default, hint):
                 fields.append((name, True, default))
             else:
                 return False
         self.fields[old] = tuple(fields)
-        return kept <= defaults.keys()
+        return old_names <= defaults.keys()
 
 
-def _bare(hint: Any) -> Any:
+def _unwrapped(hint: Any) -> Any:
     """Return a type without its metadata or its NewType. A tagged union becomes the plain union of
     its classes."""
     if is_tagged_union(hint):
         return cast(Any, Union)[hint.alternatives]
     if isinstance(hint, NewType):
-        return _bare(hint.__supertype__)
-    return _bare(hint.__origin__) if get_origin(hint) is Annotated and not dict_hint(hint) else hint
+        return _unwrapped(hint.__supertype__)
+    if get_origin(hint) is Annotated and not dict_hint(hint):
+        return _unwrapped(hint.__origin__)
+    return hint
 
 
 def _bounds(hint: Any) -> list[tuple[str, object]]:
@@ -251,7 +266,10 @@ def _bounds(hint: Any) -> list[tuple[str, object]]:
         return []
     notes = (note for note in hint.__metadata__ if isinstance(note, msgspec.Meta))
     named = ((name, getattr(note, name)) for note in notes for name in BOUNDS)
-    return [bound for bound in named if bound[1] is not None] + _bounds(hint.__origin__)
+    own_bounds: list[tuple[str, object]] = [
+        (name, limit) for name, limit in named if limit is not None
+    ]
+    return own_bounds + _bounds(hint.__origin__)
 
 
 def _origin(hint: Any) -> Any:
@@ -259,10 +277,10 @@ def _origin(hint: Any) -> Any:
     return Union if origin is UnionType else origin
 
 
-def _has_no_class(hint: Any) -> bool:
-    hint = _bare(dict_hint(hint) or hint)
+def _holds_no_app_class(hint: Any) -> bool:
+    hint = _unwrapped(dict_hint(hint) or hint)
     if get_origin(hint) in (*CONTAINERS, set, frozenset):
-        return all(map(_has_no_class, get_args(hint)))
+        return all(map(_holds_no_app_class, get_args(hint)))
     return hint is Ellipsis or hint in IMMUTABLE or get_origin(hint) is Literal
 
 
@@ -275,6 +293,7 @@ def _values(enum: Any) -> set[tuple[type, object]]:
 
 
 def _runs_no_code(cls: type) -> bool:
+    """Return whether a class is a record whose decoding runs no hook and no validator."""
     if not is_record(cls) or any(hasattr(cls, hook) for hook in (*HOOKS, "__attrs_pre_init__")):
         return False
     return not attrs.has(cls) or all(field.validator is None for field in attrs.fields(cls))

@@ -20,7 +20,8 @@ class Leftovers:
         list[tuple[Instances, Iterable[_native.Index]]]
     )
     _dismantled: list[Any] = Factory(list[Any])
-    """What remains of a huge actor (undeclared/converting/dismantling.c)."""
+    """What remains of a *huge* actor, which has too many objects to be freed in one slice, and is
+    taken apart over several (undeclared/converting/dismantling.c)."""
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._dismantled)
@@ -44,9 +45,9 @@ class Leftovers:
         is_huge = False
         for key in _native.keys_after(instances, None, count):
             keys.append(key)
-            objects = _native.make_young(instances[key], HUGE_VALUES)
-            is_huge = objects == HUGE_VALUES
-            count -= cost_of(objects)
+            objects_count = _native.make_young(instances[key], HUGE_VALUES)
+            is_huge = objects_count == HUGE_VALUES
+            count -= cost_of(objects_count)
             if count <= 0 or is_huge:
                 break
         # Take apart only an actor with undeclared values. Any other may share its containers with
@@ -56,7 +57,7 @@ class Leftovers:
         batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
         for index in their_indexes:
-            index.update(batch, False)
+            index.update(batch, False)  # This removes their entries.
         if not instances:
             self._waiting.pop()
         return is_huge and not self._dismantled

@@ -21,9 +21,9 @@ NO_DEFAULT = object()
 ARRAYS = ("list", "sequence", "set", "frozenset")
 
 
-def losing_fields(old: Schema, new: Schema, was: Schema, now: Schema) -> set[str]:
-    """Return the fields of a class that are gone, or that hold a class which loses a field. `was`
-    and `now` describe the class in the schemas `old` and `new`."""
+def losing_fields(old: Schema, new: Schema, old_class: Schema, new_class: Schema) -> set[str]:
+    """Return the fields of a class that are gone, or that hold a class which loses a field.
+    `old_class` and `new_class` describe the class in the schemas `old` and `new`."""
     comparison = FieldComparison(old, new)
 
     def loses(field: Schema, heir: Schema | None, seen: set[tuple[str, str]]) -> bool:
@@ -33,29 +33,40 @@ def losing_fields(old: Schema, new: Schema, was: Schema, now: Schema) -> set[str
             if pair in seen:  # A class may contain itself.
                 continue
             seen.add(pair)
-            before, after = old["classes"][pair[0]], new["classes"][pair[1]]
-            inner_heirs = heirs_of(before, after)
-            if any(loses(each, inner_heirs.get(each["name"]), seen) for each in before["fields"]):
+            old_name, new_name = pair
+            old_inner, new_inner = old["classes"][old_name], new["classes"][new_name]
+            inner_heirs = heirs_of(old_inner, new_inner)
+            if any(
+                loses(inner, inner_heirs.get(inner["name"]), seen) for inner in old_inner["fields"]
+            ):
                 return True
         return False
 
-    heirs = heirs_of(was, now)
-    return {each["name"] for each in was["fields"] if loses(each, heirs.get(each["name"]), set())}
+    heirs = heirs_of(old_class, new_class)
+    return {
+        field["name"]
+        for field in old_class["fields"]
+        if loses(field, heirs.get(field["name"]), set())
+    }
 
 
 def _class_pairs(comparison: FieldComparison, old: Type, new: Type) -> Iterator[tuple[str, str]]:
     """Yield each class that the old type names, paired with the new class that reads its
     objects."""
+    # A type has a kind, and what is inside of it: the name of a class, the type of an array's
+    # items, or the types of a tuple's items or of a dict's keys and values.
     for written, reader in comparison.pairs(old, new):
-        kind, inner, _ = split_type(written)
-        other, others, _ = split_type(reader)
-        if kind == other == "class":
-            yield inner, others
-        elif kind in ARRAYS and other in ARRAYS:
-            yield from _class_pairs(comparison, inner, others)
-        elif kind == other == "dict" or (kind == "tuple" and other in ("tuple", "sequence")):
-            readers = [others] * len(inner) if other == "sequence" else others
-            for pair in zip(inner, readers, strict=False):
+        old_kind, old_inside, _ = split_type(written)
+        new_kind, new_inside, _ = split_type(reader)
+        if old_kind == new_kind == "class":
+            yield old_inside, new_inside
+        elif old_kind in ARRAYS and new_kind in ARRAYS:
+            yield from _class_pairs(comparison, old_inside, new_inside)
+        elif old_kind == new_kind == "dict" or (
+            old_kind == "tuple" and new_kind in ("tuple", "sequence")
+        ):
+            readers = [new_inside] * len(old_inside) if new_kind == "sequence" else new_inside
+            for pair in zip(old_inside, readers, strict=False):
                 yield from _class_pairs(comparison, *pair)
 
 

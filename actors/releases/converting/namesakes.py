@@ -17,16 +17,19 @@ def namesake(member: Enum, heir: Any) -> Enum | None:
     """Return the member of the enum `heir` that has this member's name or one of its aliases, or
     None. A string value spells out its meaning, so a member with the same string also counts if its
     name is new."""
-    old: Any = type(member)
+    old_enum: Any = type(member)
     for name in _names_of(member):
         if name in heir.__members__:
             return heir[name]
     if isinstance(member, Flag) and issubclass(heir, Flag) and len(member) != 1:
-        parts: list[Any] = [namesake(part, heir) for part in member]
-        return None if None in parts else heir(sum({part.value for part in parts}))
-    holder = _declared_with(member.value, heir)
-    is_renamed = holder is not None and old.__members__.keys().isdisjoint(_names_of(holder))
-    return holder if is_renamed and type(member.value) is str else None
+        # A combination of flags is matched flag by flag.
+        flags: list[Any] = [namesake(flag, heir) for flag in member]
+        return None if None in flags else heir(sum({flag.value for flag in flags}))
+    same_value = _declared_with(member.value, heir)
+    is_renamed = same_value is not None and old_enum.__members__.keys().isdisjoint(
+        _names_of(same_value)
+    )
+    return same_value if is_renamed and type(member.value) is str else None
 
 
 def holder_of(value: object, enum: Any) -> Enum | None:
@@ -40,8 +43,8 @@ def holder_of(value: object, enum: Any) -> Enum | None:
 def would_misread(member: Enum, enum: Any) -> bool:
     """Return whether an enum has a namesake of this member, but reads its value as another
     member."""
-    right = namesake(member, enum)
-    return right is not None and _declared_with(member.value, enum) not in (None, right)
+    same_name = namesake(member, enum)
+    return same_name is not None and _declared_with(member.value, enum) not in (None, same_name)
 
 
 def new_field_names(old: Any, heir: Any) -> list[str | None]:
@@ -56,8 +59,10 @@ def new_field_names(old: Any, heir: Any) -> list[str | None]:
 
 def would_misplace(old: Any, other: Any) -> bool:
     """Return whether another NamedTuple has a field of this one at another position."""
-    names = enumerate(new_field_names(old, other))
-    return any(name is not None and other._fields.index(name) != at for at, name in names)
+    for position, name in enumerate(new_field_names(old, other)):
+        if name is not None and other._fields.index(name) != position:
+            return True
+    return False
 
 
 def _declared_with(value: object, enum: Any) -> Enum | None:

@@ -41,6 +41,7 @@ def renewed(
 ) -> Table[bytes, Any] | None:
     """Return the instances as loaded under the `new` zone files, or None if none has to change.
     Raise BuildRefused if one cannot be loaded."""
+    # If a zone is gone, load every actor again, to find any that uses it.
     lacks_zones = not old.names <= new.names
     keys = [key for key in instances if lacks_zones or _may_change(actor, instances[key])]
     if not keys:
@@ -69,8 +70,9 @@ def renewed(
 
 
 def _may_change(actor: ActorType, instance: object) -> bool:
-    """Tell whether an actor may hold a local datetime. A graph is assumed to, since the search
-    would visit a shared object once for each path to it."""
+    """Tell whether an actor may hold a local datetime. A *graph*, which is an actor whose objects
+    may be shared, is assumed to: the search would visit a shared object once for each path to it.
+    Any other actor is a *tree*."""
     return actor.graph_codec.is_needed(instance) or _native.may_hold_local_time(instance)
 
 

@@ -20,9 +20,13 @@ few at a time (undeclared/converting/early_copy.py).
 that is left. The *judge* decides whether the new build would lose or misread stored values, and its
 checks examine each actor on the way.
 
-A slice takes one of two routes. With `reasons`, it goes on past a type that fails, so that the
-refusal can list every problem (`_advance_past_errors`). Otherwise the first error ends the slice,
-and a *survey* may come first, which only examines the actors (the rest of `_advance`).
+A slice takes one of two routes:
+
+- Usually the preparation has `reasons`, which finds every reason to refuse the build. A slice then
+  goes on past a type that fails, so that the refusal lists all problems (`_advance_past_errors`).
+- Without `reasons`, as when an operator has asked for the switch, the first error ends the slice
+  (the rest of `_advance`). A *survey* may then come first, which only examines the actors, so that
+  a refusal need not wait for the copy.
 """
 
 import decimal
@@ -143,7 +147,7 @@ class Copy:
     that the checker has refused: they have no converted form, so they need a placeholder too. If a
     command corrects such an actor, a later slice converts it and takes it out of this set."""
     early_copies: dict[bytes, EarlyCopy] = Factory(dict[bytes, EarlyCopy])
-    """The early copies of the actors in `huge` that can have one."""
+    """The *early copies*, which copy a huge actor's undeclared objects a few at a time."""
     suspects: set[bytes] = Factory(set[bytes])
     """The actors that have, at some point, had the same value as another in a unique index."""
     _step: int = 0
@@ -170,6 +174,7 @@ class Copy:
     @property
     def uncopied(self) -> int:
         """About how many actors have not been converted even once."""
+        # The copy is the longer one while it still has actors that were deleted.
         return abs(len(self.source) - len(self.instances))
 
     def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
@@ -179,7 +184,8 @@ class Copy:
         while budget > 0 and self.backlog:
             self._step = min(max(self._step, least), most)
             step = min(self._step, budget)
-            budget -= step - self.advance(step)
+            unused = self.advance(step)
+            budget -= step - unused
             if is_late():
                 self._step //= 2
                 break
@@ -203,9 +209,10 @@ class Copy:
             budget -= self._convert(_native.keys_after(self.source, last, budget), budget)
         if budget > 0 and len(self.instances) == len(self.source):
             budget -= self._convert(list(islice(self.changed, budget)), budget)
-        for copy in self._unfinished_copies:
-            while budget > 0 and copy.has_steps:
-                copy.step()
+        # Any budget that remains goes to the early copies of huge actors.
+        for early_copy in self._unfinished_copies:
+            while budget > 0 and early_copy.has_steps:
+                early_copy.step()
                 budget -= EARLY_STEP_COST
         return budget
 
@@ -226,46 +233,52 @@ class Copy:
         cost = 0
         for key in keys:
             instance = self.source[key]
-            values = _native.count_values(self.old_shape, instance, HUGE_VALUES)
+            values_count = _native.count_values(self.old_shape, instance, HUGE_VALUES)
             chosen.append(key)
-            if values < HUGE_VALUES:
+            if values_count < HUGE_VALUES:
                 ordinary[key] = instance
                 self.early_copies.pop(key, None)
             elif key not in self.early_copies and self._can_copy_early:
                 self.early_copies[key] = self.new.graph_codec.begin_copy(
                     instance, self.old.graph_codec
                 )
-            cost += cost_of(values)
+            cost += cost_of(values_count)
             if cost >= budget:
                 break
         if chosen:
             # Forget the findings of all chosen actors, since one that has become huge is not
             # examined again now.
             self._forget_findings(chosen)
-            converted = self._converted(ordinary, moves=False)
+            converted = self._converted(ordinary, may_share=False)
             self.shape.track(converted, True)
             self._put(chosen, converted)
         return cost
 
     @property
     def _can_copy_early(self) -> bool:
+        """Whether a huge actor of this type gets an early copy. Both builds must store the type as
+        a graph of objects, and the class must keep its version."""
         are_graphs = self.old.graph_codec.is_always and self.new.graph_codec.is_always
         return are_graphs and self.runs_code and self.old.version == self.new.version
 
-    def _converted(self, batch: Instances, *, moves: bool) -> Instances:
-        """Examine and convert a batch. With `moves`, the results may share containers with the live
-        actors."""
+    def _converted(self, batch: Instances, *, may_share: bool) -> Instances:
+        """Examine and convert a batch. With `may_share`, the results may share containers with the
+        live actors."""
         if self.checker is not None:
             batch = self.checker.examine(batch)
             if self.checker.converts:
                 return batch
         if self.plans is not None and not self.old.graph_codec.is_needed_in(batch):
-            return _native.convert_instances(batch, self.plans, moves)
+            return _native.convert_instances(batch, self.plans, may_share)
         return self.recode(batch) if batch else batch
 
     def _put(self, keys: list[bytes], converted: Instances) -> None:
         """Store the converted actors, and a placeholder for each other key. If an index refuses a
-        value, the actors stay marked for another try."""
+        value, the actors stay marked for another try.
+
+        A collision in a unique index is no error yet, since the other actor's copy may be out of
+        date. So the actor only becomes a suspect, and `duplicates` decides later.
+        """
         self._unindex(keys)
         self.instances.extend(keys, (converted.get(key, 0) for key in keys))
         self.huge.difference_update(keys)
@@ -284,7 +297,7 @@ class Copy:
         if self.checker is not None:
             self.checker.findings.forget(keys)
 
-    def _some(self, keys: Iterable[bytes]) -> Instances:
+    def _instances_of(self, keys: Iterable[bytes]) -> Instances:
         return Table((key, self.instances[key]) for key in keys if key in self.instances)
 
     def _index(self, batch: Instances) -> list[tuple[bytes, bytes]]:
@@ -293,7 +306,7 @@ class Copy:
         return [pair for index in self.indexes.values() for pair in index.update(batch, True)]
 
     def _unindex(self, keys: list[bytes]) -> None:
-        if self.indexes and (batch := self._some(keys)):
+        if self.indexes and (batch := self._instances_of(keys)):
             for index in self.indexes.values():
                 index.update(batch, False)
 
@@ -301,8 +314,8 @@ class Copy:
         """Return some actors that break a unique index, or an empty table. Call this only when
         there is no backlog."""
         while suspects := list(islice(self.suspects, indexes.DUPLICATES_SHOWN_MAX)):
-            if pairs := self._index(self._some(suspects)):
-                return self._some(key for pair in pairs for key in pair)
+            if pairs := self._index(self._instances_of(suspects)):
+                return self._instances_of(key for pair in pairs for key in pair)
             self.suspects.difference_update(suspects)
         return Instances()
 
@@ -313,9 +326,10 @@ class Copy:
             assert left < SWITCH_SLICE, "the copy has lost track of an actor"
         keys = list(self.huge)
         originals = Table((key, self.source[key]) for key in keys)
+        # The codec finishes each early copy when it comes to that actor.
         self.new.graph_codec.early_copies += self.early_copies.values()
         try:
-            self._put(keys, self._converted(originals, moves=True))
+            self._put(keys, self._converted(originals, may_share=True))
         finally:
             self.new.graph_codec.early_copies.clear()
             self.early_copies.clear()
@@ -324,7 +338,7 @@ class Copy:
 
     def result(self) -> Actors:
         """Return the finished copy."""
-        return Actors(self.instances, self.indexes, untracked=self._some(self.huge))
+        return Actors(self.instances, self.indexes, untracked=self._instances_of(self.huge))
 
 
 @define(eq=False)
@@ -355,7 +369,7 @@ class Preparation:
     _errors: dict[int, Exception] = Factory(dict[int, Exception])
     """The error at which each type's copy has stopped, while the other types are still being
     examined."""
-    _is_checked: bool = False
+    _is_code_checked: bool = False
     _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
     """The `decimal` context of the new build, which is loaded when the preparation begins."""
 
@@ -363,24 +377,30 @@ class Preparation:
         old = self.old
         new = self.new
         checks_defaults = self._rules.stored_values_checked
-        nothing = writer.empty(self.limits)
+        empty_state = writer.empty(self.limits)
         for id in sorted(old.actor_types.keys() & new.actor_types.keys()):
-            before = old.actor_types[id]
-            after = new.actor_types[id]
+            old_actor = old.actor_types[id]
+            new_actor = new.actor_types[id]
             plans = plans_for(old, new, id, is_exact=True, checks_defaults=checks_defaults)
-            kept = {} if plans is None else self.old_indexes[id]
-            kept = build_change.still_valid(kept, before, after, self.state, self._rules)
-            empty = indexes.build(after, nothing, self._rules)
+            # If the fields keep their values, the switch can take over the old build's index
+            # entries. The copy has to fill only the other indexes.
+            candidates = {} if plans is None else self.old_indexes[id]
+            kept_indexes = build_change.still_valid(
+                candidates, old_actor, new_actor, self.state, self._rules
+            )
+            empty_indexes = indexes.build(new_actor, empty_state, self._rules)
             self.copies[id] = Copy(
-                before,
-                after,
-                self.state.actors[id],
-                old.shapes.classes[before.cls],
-                new.shapes.classes[after.cls],
-                plans,
-                lambda batch, id=id: self._recoded(id, batch),
-                {name: index for name, index in empty.items() if name not in kept},
-                self.judge.checks.get(id) if self.judge else None,
+                old=old_actor,
+                new=new_actor,
+                source=self.state.actors[id],
+                old_shape=old.shapes.classes[old_actor.cls],
+                shape=new.shapes.classes[new_actor.cls],
+                plans=plans,
+                recode=lambda batch, id=id: self._recoded(id, batch),
+                indexes={
+                    name: index for name, index in empty_indexes.items() if name not in kept_indexes
+                },
+                checker=self.judge.checks.get(id) if self.judge else None,
             )
         record = BuildRecord.read(self.build)
         if record and self.judge and self.judge.may_drop:
@@ -427,7 +447,7 @@ class Preparation:
         """Do a slice between two entries: about this many actors, or fewer if time runs out."""
         self.failure = ""
         try:
-            with self._new_build(), self._converting():
+            with self._in_new_build(), self._converting():
                 self._advance(budget, is_late)
         except MemoryError:
             raise
@@ -440,9 +460,9 @@ class Preparation:
         if self.reasons is not None:
             self._advance_past_errors(self.reasons, budget, is_late)
             return
-        if not self._is_checked:
+        if not self._is_code_checked:
             self._check_code()
-            self._is_checked = True
+            self._is_code_checked = True
         if self._survey is not None:
             budget = self._advance_survey(self._survey, budget, is_late)
         # A type with few actors must not wait behind one whose backlog never ends.
@@ -455,7 +475,8 @@ class Preparation:
 
     def _advance_survey(self, survey: Survey, budget: int, is_late: Callable[[], bool]) -> int:
         """Advance only the work that the forecast needs, and return the budget that is left for
-        anything else."""
+        anything else. That work is the survey, and the copies whose actors can be examined only by
+        converting them."""
         needed = {id: copy for id, copy in self.copies.items() if copy.runs_code}
         budget = survey.advance(budget, is_late)
         for copy in needed.values():
@@ -472,8 +493,8 @@ class Preparation:
         """Advance all types, even after one has failed. Once all have been examined, raise a
         refusal with every reason."""
         assert self.judge is not None
-        hopeless = reasons.unconvertible_types()
-        ids = self.copies.keys() - self._errors.keys() - set(hopeless)
+        unconvertible = reasons.unconvertible_types()
+        ids = self.copies.keys() - self._errors.keys() - set(unconvertible)
         for id in sorted(ids, key=lambda id: (self.copies[id].backlog, id)):
             try:
                 budget = self.copies[id].advance_in_steps(budget, is_late)
@@ -486,16 +507,18 @@ class Preparation:
             return
         # Each remaining actor has been examined at least once. Refuse if a type has failed, or if
         # no backlog is left and the judge objects.
-        if hopeless or self._errors or not (self.backlog or self._passes(self.judge)):
+        has_failed = bool(unconvertible or self._errors)
+        if has_failed or (not self.backlog and self._is_refused_by(self.judge)):
             self._refuse(reasons)
 
     @staticmethod
-    def _passes(judge: Judge) -> bool:
+    def _is_refused_by(judge: Judge) -> bool:
+        """Return whether the judge refuses the build for what its checks have found."""
         try:
             judge.judge_actors()
         except BuildRefused:
-            return False
-        return True
+            return True
+        return False
 
     def _refuse(self, reasons: RefusalReasons) -> None:
         """Raise what the switch would: the judge's refusal, or else the first error."""
@@ -510,7 +533,7 @@ class Preparation:
         copy = self.copies[id]
         if not copy.backlog and (duplicates := copy.duplicates()):
             # Building the index of only these actors raises the error that the switch would.
-            indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
+            indexes.build(copy.new, self._state_with_only(id, duplicates), self._rules, checks=True)
 
     def _check_code(self) -> None:
         """Raise what the switch would raise before it looks at any actor."""
@@ -544,20 +567,20 @@ class Preparation:
                     prepared.findings[id] = copy.checker.findings
         return prepared
 
-    def _with_only(self, id: int, instances: Instances) -> State:
+    def _state_with_only(self, id: int, instances: Instances) -> State:
         return attrs.evolve(self.state, actors={id: instances}, build=self.build)
 
     def _recoded(self, id: int, batch: Instances) -> Instances:
         """Convert some actors by writing and reading them, as a snapshot would."""
         heir = build_change.heir_of(self.new, self.state, self.build)
-        records = writer.actor_records(self.old, self._with_only(id, batch), id, heir)
-        converted = self._with_only(id, Instances())
+        records = writer.actor_records(self.old, self._state_with_only(id, batch), id, heir)
+        converted = self._state_with_only(id, Instances())
         reader.read_actors(self.new, converted, records)
         adoption.adopt_upgraded(self.new, converted)
         return converted.actors[id]
 
     @contextmanager
-    def _new_build(self) -> Generator[None]:
+    def _in_new_build(self) -> Generator[None]:
         """Replace the active build's modules and settings with the new build's, for a block."""
         active = BuildRecord.read(self.state.build)
         record = BuildRecord.read(self.build)
@@ -584,8 +607,8 @@ class Preparation:
 def _findings_of(copies: dict[int, Copy]) -> dict[int, Findings]:
     findings = {id: copy.checker.findings for id, copy in copies.items() if copy.checker}
     # Drop the findings about deleted actors, since a refusal quotes an actor that must still exist.
-    for id, each in findings.items():
-        each.forget(list(copies[id].deleted))
+    for id, of_type in findings.items():
+        of_type.forget(list(copies[id].deleted))
     return findings
 
 
