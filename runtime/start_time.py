@@ -80,12 +80,15 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
     if not any(package in filename for package in PACKAGES):
         return _compile_for_app(source, filename, mode)
     if "def __hash__" in source:
-        # attrs writes the hash of this text into the method, and that differs with the hash seed.
-        text = filename.replace(" methods ", " hash ", 1)
-        if f" {hash(text)}," not in source:
+        # attrs writes the hash of a text into the method, as a number. That number depends on the
+        # process's hash seed, so cached code would be wrong in another process. Replace it by a
+        # call of `hash`. If the number is not found, do without the cache.
+        hashed_text = filename.replace(" methods ", " hash ", 1)
+        written_hash = f" {hash(hashed_text)},"
+        if written_hash not in source:
             return compile(source, filename, mode)
-        source = source.replace(f" {hash(text)},", f" hash({text!r}),")
-    # The hash differs between versions of Python whose bytecode differs.
+        source = source.replace(written_hash, f" hash({hashed_text!r}),")
+    # `source_hash` differs between versions of Python whose bytecode differs.
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
     path = f"{CACHE}/{name}.methods"
     # Avoid `open`, which the logic process monitors to find the files that an app reads

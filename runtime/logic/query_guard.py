@@ -6,9 +6,15 @@ answered with an error. A query that has crashed an earlier logic process is ref
 not in the log, so neither an interrupt nor a refusal changes replicated state. Each guard that a
 subscription runs is protected in the same way.
 
-A *guard* is a function of the app that decides who may call a method or read an event. A *run* is a
-sequence of adjacent messages (*slots*) from a ring. While the log's time is too old, it is
-*hidden*: asking for it raises TimeHidden, and the query runs again later (reads.py).
+*Logic* is the process that runs the app. A *guard* is a function of the app that decides who may
+call a method or read an event; `QueryGuard` is unrelated, and guards the replica. A *run* is a
+sequence of adjacent messages (*slots*) from a ring. A query sees the time of the log's last entry.
+While that time is too old, it is *hidden*: asking for it raises TimeHidden, and the query runs
+again later (reads.py).
+
+`QueryGuard` has three ways in: `answer` for a batch of queries, `answer_one` for a single query,
+and `may_read` for a subscription's guard. While the app's code runs, each of them keeps the shared
+word RUNNING at QUERYING. If logic crashes, the word stays so, and the supervisor blames that query.
 """
 
 import signal
@@ -60,10 +66,21 @@ SCAN_MIN = 2000
 the log, so no replay could find them later."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 LARGE = (
-    *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp, FindSources),
-    *(PrepareCall, PrepareCorrection, PrepareRows, ShowReply, ShowAnswer, ShowAnswerAs),
+    TrackQuery,
+    QueryAs,
+    ListParked,
+    ListEffects,
+    ListEffectsOf,
+    ListGivenUp,
+    FindSources,
+    PrepareCall,
+    PrepareCorrection,
+    PrepareRows,
+    ShowReply,
+    ShowAnswer,
+    ShowAnswerAs,
 )
-"""The system queries whose answers may be sent in parts."""
+"""The *system queries*, which are leftfold's own, whose answers may be sent in parts."""
 NO_SESSION = bytes(16)
 _SHIPPED = tuple(SHIPPED)
 
@@ -78,13 +95,16 @@ class QueryGuard:
     """Wraps `Machine.query` for logic."""
 
     running: RunningCommand
+    """The memory that is shared with the supervisor."""
     budget_ms: int = 0
+    """The time that a query may take. It serves only the error text: the supervisor enforces it."""
     crashed: Collection[str] = ()
     """The fingerprints of the queries that have crashed logic."""
     aborted: deque[bytes] = field(factory=deque[bytes], init=False)
     """The queries of the last batch that were aborted because they asked for the time while it was
     too old (reads.py)."""
     _checks: int = field(default=0, init=False)
+    """How often `may_read` has been called."""
 
     def install(self) -> None:
         """Handle the supervisor's signal."""
@@ -118,11 +138,12 @@ class QueryGuard:
     ) -> tuple[bytes, int]:
         """Do the work of `answer`. Each round of the loop has these steps:
 
-        1. C answers as many queries as it can. `batch` is their answers, `done` the bytes of the
-           run that they took up, and `error` what the next query has raised. C is passed over if
-           any query has crashed logic before, or if the time is hidden only from guards.
-        2. If the error is an interrupt or TimeHidden, that query is ended. If C has answered
-           nothing and raised nothing, Python takes one query.
+        1. C answers as many queries as it can. `batch` is their answers, `consumed` the bytes of
+           the run that they took up, and `error` what the next query has raised. C is not used if
+           any query has crashed logic before, or if the time is hidden only from guards, since
+           only Python makes the checks that those cases need.
+        2. If the error is an interrupt or TimeHidden, the query that raised it is ended. If C has
+           answered nothing and raised nothing, Python takes one query.
         3. An answer that is too large is split into parts.
         """
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
@@ -135,30 +156,36 @@ class QueryGuard:
             length, kind, _ = slots.HEADER.unpack_from(run, at)
             if kind != slots.QUERY:
                 break
-            batch, done, error = b"", 0, None
+            batch, consumed, error = b"", 0, None
             if not self.crashed and not read_time.is_hidden_from_guards_only:
                 room = ANSWERS_BYTES - len(answers)
-                (batch, done, error), refusals = read_time.count_refusals(
+                (batch, consumed, error), times_withheld = read_time.count_refusals(
                     machine.answer_queries, run[at:], watch, room, due_ns
                 )
-                uncaught = 1 if isinstance(error, TimeHidden) else 0
-                # A query has caught the exception that hides the time. Run the batch again in
-                # Python, which finds out which query that was.
-                if refusals > uncaught:
-                    batch, done, error = b"", 0, None
+                # Each time that the time was withheld, TimeHidden was raised. If it was raised more
+                # often than it has arrived here, a query has caught it, and that query's answer is
+                # invalid. Drop the batch: Python takes the queries singly, and so finds that query.
+                times_uncaught = 1 if isinstance(error, TimeHidden) else 0
+                if times_withheld > times_uncaught:
+                    batch, consumed, error = b"", 0, None
             if isinstance(error, QueryInterrupted | TimeHidden):
-                length = slots.HEADER.unpack_from(run, at + done)[0]
-                batch += self._ended_by(error, run[at + done :][:length], machine.state.index)
+                failed_at = at + consumed
+                length, _, _ = slots.HEADER.unpack_from(run, failed_at)
+                query = run[failed_at : failed_at + length]
+                batch += self._ended_by(error, query, machine.state.index)
                 running.words[RUNNING] = IDLE
-                done += slots.padded(length)
+                consumed += slots.padded(length)
             elif error is not None:
                 raise error
-            elif not done:
-                query, done = run[at : at + length], slots.padded(length)
-                batch = b"" if hold(query, machine.state) else self.answer_one(machine, query)
+            elif not consumed:
+                query = run[at : at + length]
+                consumed = slots.padded(length)
+                is_held = hold(query, machine.state)
+                batch = b"" if is_held else self.answer_one(machine, query)
             if len(batch) > part_bytes and _may_be_large(run[at:]):
                 batch = split(batch, part_bytes)
-            answers, at = answers + batch, at + done
+            answers += batch
+            at += consumed
             if len(answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
                 break
         return answers, at
@@ -195,11 +222,15 @@ class QueryGuard:
     ) -> bool | None:
         """Call `Machine.may_read` under the protection that a query gets. Raises TimeHidden.
 
-        The result is also None if the guard exceeds the budget, or has crashed logic before.
+        Returns whether `caller` may read this actor's event with the message id `event`, or None
+        if there is no verdict. That includes a guard that exceeds the budget, or that has crashed
+        logic before.
         """
+        # The supervisor watches only queries, so show it a made-up query that describes this check.
         # Each check needs a new number, since the supervisor tells queries apart by their headers.
         self._checks += 1
-        running, body = self.running, f"{actor_type} {event} {caller} {sender}".encode()
+        running = self.running
+        body = f"{actor_type} {event} {caller} {sender}".encode()
         length = COMMAND.size + len(key) + len(body)
         head = COMMAND.pack(length, slots.QUERY, SYSTEM, NO_SESSION, self._checks, 0, len(key), 0)
         running.query[:length] = head + key + body
@@ -219,8 +250,8 @@ class QueryGuard:
         return verdict
 
     def _ended_by(self, error: BaseException, query: memoryview, index: int) -> bytes:
-        """Return the answer to an interrupted query. One that has asked for the time gets no answer
-        yet, and goes into `aborted`."""
+        """Return the answer to a query that QueryInterrupted or TimeHidden has ended. After
+        TimeHidden, the query goes into `aborted`, and the answer is empty for now."""
         if isinstance(error, TimeHidden):
             self.aborted.append(bytes(query))
             return b""
@@ -246,5 +277,6 @@ class QueryGuard:
 def _may_be_large(query: memoryview) -> bool:
     """Return whether this query's answer may be split into parts. The answers to other system
     queries stay whole, since older clients also send those queries."""
-    _, _, id, *_, version = COMMAND.unpack_from(query)
-    return id != SYSTEM or version in map(message_version, LARGE)
+    # All system queries have the message id SYSTEM, and differ in the version field.
+    _, _, message_id, *_, version = COMMAND.unpack_from(query)
+    return message_id != SYSTEM or version in map(message_version, LARGE)

@@ -6,7 +6,8 @@ entries, nor of the entries that a snapshot covers.
 
 *Outputs* are replies and events, and a *digest* is a running checksum of them. An *ordinal* is the
 number of a command or a timer within its entry. runtime/protocol/digests.py has the messages by
-which replicas compare digests.
+which replicas compare digests. An entry's outputs are kept as a *run*: adjacent *slots*, each of
+which is one encoded reply or event. An entry has either commands or timers.
 """
 
 from array import array
@@ -22,6 +23,7 @@ from ..protocol.digests import OutputOrigin
 
 OUTPUTS_BYTES_MAX = 8 * 1024 * 1024
 RUN_OVERHEAD_BYTES = 192
+"""The allowance for the Python objects that hold one entry's outputs."""
 FIRED_MAX = 100_000
 """The most fired timers that are remembered."""
 FROM_ACTORS = (
@@ -76,7 +78,7 @@ class RecentOutputs:
         """
         if index < self.first:
             return None
-        outputs = next((run for at, run in self.runs if at == index), bytearray())
+        outputs = next((run for entry, run in self.runs if entry == index), bytearray())
         digests = by_ordinal(index, outputs)
         if not with_sources:
             return digests
@@ -85,7 +87,7 @@ class RecentOutputs:
 
     def timers(self, index: int) -> list[Timer]:
         """Return the timers that fired in this entry."""
-        return [timer for at, timer in self.fired if at == index]
+        return [timer for entry, timer in self.fired if entry == index]
 
     def _with_sources(
         self,
@@ -98,39 +100,42 @@ class RecentOutputs:
         For a timer, that byte includes a hash of its actor."""
         timers = self.timers(index)
         # The last timers may have had no output, and so have no digest yet.
-        digests.extend([digests[-1] if digests else 0] * (len(timers) - len(digests)))
-        sources = bytearray(len(digests))
+        last_digest = digests[-1] if digests else 0
+        digests.extend([last_digest] * (len(timers) - len(digests)))
+        origins = bytearray(len(digests))  # Each begins as 0, which is OutputOrigin.NO_ACTOR.
         for ordinal, timer in enumerate(timers):
-            name = timer.actor_type.to_bytes(2, "little") + timer.key
-            sources[ordinal] = OutputOrigin.TIMER + crc32(name) % (256 - OutputOrigin.TIMER)
+            actor = timer.actor_type.to_bytes(2, "little") + timer.key
+            origins[ordinal] = OutputOrigin.TIMER + crc32(actor) % (256 - OutputOrigin.TIMER)
         ordinal = -1
         for kind, _, slot in slots.slots_of(memoryview(run)):
             if kind == SlotType.REPLY:
-                _, _, _, _, _, at, first, status, _ = REPLY.unpack_from(slot)
-                is_new = at == index and first >= ordinal  # This is the same test as in by_ordinal.
-                ordinal = first if is_new else ordinal + 1
+                _, _, _, _, _, stated_index, stated_ordinal, status, _ = REPLY.unpack_from(slot)
+                # Tell a new reply from one that is sent again, by the same test as `by_ordinal`.
+                is_new = stated_index == index and stated_ordinal >= ordinal
+                ordinal = stated_ordinal if is_new else ordinal + 1
                 if status in from_actors:
-                    sources[ordinal] = OutputOrigin.COMMAND if is_new else OutputOrigin.SENT_AGAIN
-        return array(
-            "I", (value & ~0xFF | source for value, source in zip(digests, sources, strict=True))
-        )
+                    origins[ordinal] = OutputOrigin.COMMAND if is_new else OutputOrigin.SENT_AGAIN
+        pairs = zip(digests, origins, strict=True)
+        return array("I", ((digest & ~0xFF) | origin for digest, origin in pairs))
 
 
 def by_ordinal(index: int, run: bytes | bytearray) -> array[int]:
     """Return the digest after each ordinal (each command's position) of an entry. An ordinal
     without outputs repeats the previous digest."""
-    values = array("I")
-    chain = 0
+    digests = array("I")
+    digest = 0
     for kind, _, slot in slots.slots_of(memoryview(run)):
         if kind == SlotType.EVENT:
-            _, _, _, at, ordinal, *_ = EVENT.unpack_from(slot)
+            _, _, _, _, ordinal, *_ = EVENT.unpack_from(slot)
         else:
-            _, _, _, _, _, at, ordinal, _, _ = REPLY.unpack_from(slot)
-            if at != index or ordinal + 1 < len(values):
-                # This is a cached reply that is sent again. It carries the position of its first
-                # run, so it counts as the next ordinal.
-                ordinal = len(values)
-        while len(values) <= ordinal:
-            values.append(chain)
-        chain = values[ordinal] = crc32(slot, chain)
-    return values
+            _, _, _, _, _, stated_index, ordinal, _, _ = REPLY.unpack_from(slot)
+            latest_ordinal = len(digests) - 1
+            if stated_index != index or ordinal < latest_ordinal:
+                # A client has repeated a command, and gets the cached reply. That reply states the
+                # position at which the command first ran, so count it as the next ordinal.
+                ordinal = latest_ordinal + 1
+        while len(digests) <= ordinal:
+            digests.append(digest)
+        digest = crc32(slot, digest)
+        digests[ordinal] = digest
+    return digests

@@ -20,19 +20,21 @@ from ..protocol.build_names import Build
 from ..protocol.slots import slots_of
 
 Position = tuple[int, int]
+"""The index of a command's entry, and its *ordinal*, or number, within that entry."""
 
 
 def check_readable(
     app: App, index: int, body: memoryview, build: Build, skips: Container[Position]
 ) -> None:
     """Decode the commands of an entry. Raises OperatorError at the first that this code cannot
-    read."""
+    read. `build` has written the entry, and `skips` are the commands that an operator leaves
+    out."""
     for ordinal, (kind, message_id, slot) in enumerate(slots_of(body)):
         if kind != SlotType.COMMAND or (index, ordinal) in skips:
             continue
         _, _, _, _, _, _, key_bytes, version = COMMAND.unpack_from(slot)
         key_at, body_at = COMMAND.size, COMMAND.size + key_bytes
-        if message_id == SYSTEM and version:
+        if message_id == SYSTEM and version:  # The command is leftfold's own, and not the app's.
             continue
         route = app.commands.get(message_id)
         if route is None:

@@ -3,6 +3,10 @@ what the operator can do about it.
 
 The log has only digests of the old outputs, so this names suspects. The replay's own failures are
 known exactly.
+
+*Outputs* are replies and events, and a *digest* is a running checksum of them. The difference lies
+after the entry `digests.agreed`, whose digest still matched, and no later than `verdict.index`. A
+*route* links a class of messages to the actor and the handler that take it.
 """
 
 from collections.abc import Iterator
@@ -19,7 +23,7 @@ from ..protocol.replay_verdict import ReplayVerdict
 from .replay_digests import NAMED_MAX, ReplayDigests
 
 CAUSES_MAX = 3
-RESTART = (
+RESTART_ADVICE = (
     "and start it again; a clean stop then takes a snapshot, after which you can make the change "
     "again."
 )
@@ -34,7 +38,10 @@ def diagnosed(digests: ReplayDigests, machine: Machine, changes: str) -> ReplayV
         for (index, _), failure in machine.failures.recent.items()
         if digests.agreed < index <= verdict.index and failure.code is not Code.ORPHANED
     ]
-    causes = [] if changes else list(islice(dict.fromkeys(_causes(digests, machine)), CAUSES_MAX))
+    causes: list[str] = []
+    if not changes:  # Search the handlers' code only if no changed library can be blamed.
+        distinct_causes = dict.fromkeys(_causes(digests, machine))
+        causes = list(islice(distinct_causes, CAUSES_MAX))
     sentences = [
         verdict.message,
         *(f"{_describe(failure, machine)}." for failure in failures[:NAMED_MAX]),
@@ -47,6 +54,7 @@ def diagnosed(digests: ReplayDigests, machine: Machine, changes: str) -> ReplayV
 
 
 def _describe(failure: Failure, machine: Machine) -> str:
+    """Say which handler fails in the replay, how, and at which line of its code."""
     handler = f"At {failure.index}.{failure.ordinal}, {failure.handler} for {shown(failure.key)}"
     if failure.code == Code.RAISED:
         what = f"raises {failure.error}" + (f": {failure.message}" if failure.message else "")
@@ -66,16 +74,17 @@ def _causes(digests: ReplayDigests, machine: Machine) -> Iterator[str]:
     suspects.
     """
     app, suspects = machine.app, digests.suspects
-    actors = {route.actor.id for route in suspects} or app.actor_types.keys()
-    others = *app.commands.values(), *app.timers.values(), *app.results.values()
-    for route in dict.fromkeys((*suspects, *others)):
-        if route.actor.id in actors:
+    # Without suspects, every type of actor is examined.
+    actor_ids = {route.actor.id for route in suspects} or app.actor_types.keys()
+    all_routes = *app.commands.values(), *app.timers.values(), *app.results.values()
+    for route in dict.fromkeys((*suspects, *all_routes)):
+        if route.actor.id in actor_ids:
             yield from likely_causes(route.method.function, app.sorts_sets(machine.active_rules))
 
 
 def _advice(failures: list[Failure], changes: str) -> str:
     if changes:
-        return f"To keep what clients received, put back those versions, {RESTART}"
+        return f"To keep what clients received, put back those versions, {RESTART_ADVICE}"
     if any(failure.error == RecursionError.__name__ for failure in failures):
         return (
             "A handler has run at the very limit of its stack: in the next build, use a loop, or "
@@ -88,6 +97,6 @@ def _advice(failures: list[Failure], changes: str) -> str:
         )
     return (
         "Python and the recorded libraries are unchanged. If other libraries or files that the app "
-        f"uses have changed, put them back, {RESTART} Otherwise a handler is not deterministic: fix "
+        f"uses have changed, put them back, {RESTART_ADVICE} Otherwise a handler is not deterministic: fix "
         "it in the next build."
     )

@@ -7,9 +7,14 @@ another digest, its state is not the one that clients saw: a library, a file or 
 Python has changed, or a handler is not deterministic. Logic then emits nothing, and consensus
 repairs or stops the replica (runtime/consensus/state_repair.py).
 
-Two kinds of entries explain a difference. A SKIP entry makes the digests that were recorded before
-it obsolete, from the skipped command on. A QUARANTINE entry settles a difference that the replicas
-have found themselves, and starts the digest again.
+Two kinds of entries can explain a difference:
+
+- A SKIP entry says that an operator has left out an earlier command. The digests that were recorded
+  between that command and the SKIP entry may still include its outputs, so they are not compared.
+- A QUARANTINE entry takes an actor out of service, after the replicas have found a difference among
+  themselves. It gives all of them the same new digest, so the comparison starts again from there.
+
+The caller brackets each entry with `before` and `after`, and then reads `verdict`.
 """
 
 from array import array
@@ -36,6 +41,7 @@ class ReplayDigests:
     """The digests of the entries that were replayed last, and what they have shown."""
 
     acknowledged: Acknowledged = field(factory=Acknowledged)
+    """The content of the file `acknowledged`."""
     accepted: int = 0
     """The entry whose difference the operator has accepted, or 0."""
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
@@ -43,9 +49,11 @@ class ReplayDigests:
     """The last entry up to which the replay's outputs are known to be those that clients
     received."""
     suspects: list[Route] = field(factory=list[Route], init=False)
-    """The routes of the commands that the last difference was found among."""
+    """The routes (message class, actor and handler) of the commands that may have caused the last
+    difference."""
     _skips: set[tuple[int, int]] = field(factory=set[tuple[int, int]], init=False)
-    """The skipped commands whose SKIP entry is still to come."""
+    """The skipped commands whose SKIP entry is still to come, each as (index, ordinal within the
+    entry)."""
     _digests: array[int] = field(
         factory=lambda: array("I", bytes(4 * (slots.DISTANCE_MAX + 1))), init=False
     )
@@ -54,8 +62,8 @@ class ReplayDigests:
     _bodies: deque[tuple[int, App, bytes]] = field(
         factory=lambda: deque[tuple[int, App, bytes]](maxlen=KEPT_ENTRIES_MAX), init=False
     )
-    """The index, the build and the beginning of each recent entry, by which an error names the
-    suspect commands."""
+    """For each recent entry of commands: its index, the app that applied it, and the beginning of
+    its body. An error names the suspect commands from these."""
 
     def skip(self, index: int, ordinal: int) -> None:
         """Record that this command is left out of the replay."""
@@ -76,12 +84,13 @@ class ReplayDigests:
         digest is of an entry `distance` before this one."""
         distance, digest = slots.read_outputs_note(entry.note)
         index = entry.index - distance
+        # A distance of 0 means that the entry records no digest.
         if not distance or not self._is_comparable(index):
             return
         if self._digests[index & slots.DISTANCE_MAX] == digest:
             self.agreed = index
         else:
-            self._differs(index)
+            self._record_difference(index)
 
     def after(self, entry: slots.EntryHeader, body: memoryview, digest: int, app: App) -> None:
         """Record the digest that applying an entry with this app has led to, and compare it with
@@ -93,11 +102,12 @@ class ReplayDigests:
                 self._forget_earlier_builds()
             self._bodies.append((index, app, bytes(body[:KEPT_BODY_BYTES_MAX])))
         elif entry.kind == EntryKind.SKIP:
-            self._skips.discard(SKIP_BODY.unpack_from(body)[:2])
+            skipped_index, skipped_ordinal, _ = SKIP_BODY.unpack_from(body)
+            self._skips.discard((skipped_index, skipped_ordinal))
         elif entry.kind == EntryKind.QUARANTINE:
-            self._settle(index, QuarantineRecord.read(bytes(body)))
+            self._note_quarantine(index, QuarantineRecord.read(bytes(body)))
         if self.acknowledged.contradicts(index, digest) and self._is_comparable(index):
-            self._differs(index)
+            self._record_difference(index)
 
     def _is_comparable(self, index: int) -> bool:
         """Return whether this entry's digest can still be checked. After a difference, all later
@@ -105,9 +115,10 @@ class ReplayDigests:
         is_obsolete = any(skipped <= index for skipped, _ in self._skips)
         return index > self.agreed and not is_obsolete and self.verdict.finding is Finding.MATCHES
 
-    def _settle(self, index: int, record: QuarantineRecord) -> None:
+    def _note_quarantine(self, index: int, record: QuarantineRecord) -> None:
         """Take a QUARANTINE entry into account. If it starts the digest again, it clears a
         difference that it explains, and the comparison continues from this entry."""
+        # A quarantine can take several entries, of which only the first resets the digest.
         if not record.is_first:
             return
         # A quarantine does not explain a difference that began before the entry at which the
@@ -118,29 +129,33 @@ class ReplayDigests:
         self.agreed = index
 
     def _forget_earlier_builds(self) -> None:
-        """Keep only the last build's entries, since each entry keeps its build in memory."""
-        _, last, _ = self._bodies[-1]
-        while self._bodies[0][1] is not last:
+        """Drop the entries from before the app that applied the newest kept entry. Each kept entry
+        refers to its app, and would keep that app's code in memory."""
+        _, newest_app, _ = self._bodies[-1]
+        while self._bodies[0][1] is not newest_app:
             self._bodies.popleft()
 
-    def _differs(self, index: int) -> None:
+    def _record_difference(self, index: int) -> None:
         """Record that the digest after entry `index` is wrong. The cause is in some entry after
         `agreed`, so the verdict names the commands of those entries, as far as they are kept."""
         first = self.agreed + 1
         where = f"Entry {first}" if first == index else f"One of the entries {first} to {index}"
         commands = [
             command
-            for at, app, body in self._bodies
-            if first <= at <= index
-            for command in _commands(app, at, body)
+            for kept_index, app, body in self._bodies
+            if first <= kept_index <= index
+            for command in _commands(app, kept_index, body)
         ]
         self.suspects = [route for route, _ in commands]
         names = ", ".join(name for _, name in commands[:NAMED_MAX])
-        named = f" ({names}{', …' * (len(commands) > NAMED_MAX)})"
+        if len(commands) > NAMED_MAX:
+            names += ", …"
+        if commands:
+            where += f" ({names})"
         self.verdict = ReplayVerdict(
             Finding.ACCEPTED if index == self.accepted else Finding.DIFFERS,
             index,
-            f"{where}{named if commands else ''} now produces different results than clients received.",
+            f"{where} now produces different results than clients received.",
         )
 
 

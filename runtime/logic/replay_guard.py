@@ -2,6 +2,9 @@
 
 It combines three checks: that this build may replay the entry (build_check.py), that it can read the
 entry's commands (replay_check.py), and that it gives the replies that clients got (replay_digests.py).
+
+A *build* is one version of the app's code. Each entry comes with a `tag` of flags: REPLAY if it was
+in the journal when the replica started, and CATCH_UP if the replica does not serve yet.
 """
 
 from collections.abc import Callable
@@ -34,6 +37,7 @@ class ReplayGuard:
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
     """The last verdict that was sent to consensus."""
     _skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
+    """The (index, ordinal) of each skipped command, kept to tell a restored machine again."""
 
     def before(
         self, machine: Machine, entry: slots.EntryHeader, body: memoryview, tag: int
@@ -82,7 +86,7 @@ class ReplayGuard:
         """Refuse entries of another build whose sources the log does not have, unless the operator
         has accepted them, and this code can read them."""
         build = machine.build
-        if build is not None and build.sources:
+        if build is not None and build.sources:  # The entry then runs under its own build's code.
             return
         check = self.build_check
         if entry.kind == EntryKind.TERM_START:

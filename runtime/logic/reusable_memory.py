@@ -19,6 +19,7 @@ from ..replica.reporting import reporting
 UNUSED = re.compile(
     rb"^(?:# bytes in available blocks|\d+ unused pools \* \d+ bytes) *= *([\d,]+)$", re.MULTILINE
 )
+"""Matches the lines of `sys._debugmallocstats` that count free bytes."""
 FREE_FIELD, FIELDS = 8, 10
 """The position of `fordblks` in glibc's `struct mallinfo2`, and the number of its fields."""
 
@@ -56,6 +57,8 @@ def _free_in_malloc() -> int:
 
 @cache
 def _mallinfo() -> Any:
+    """Return the C library's function for malloc's statistics, or None if it has none. The older
+    `mallinfo` has the same fields as `mallinfo2`, but narrower ones."""
     library = ctypes.CDLL(None)
     for name, word in (("mallinfo2", ctypes.c_size_t), ("mallinfo", ctypes.c_uint)):
         if (function := getattr(library, name, None)) is not None:

@@ -30,6 +30,7 @@ class SlowCalls:
     slow_ms: int = 0
     """The time from which a lap counts as slow. 0 means that nothing is reported."""
     _stopwatch: object = field(default=None, init=False)
+    """The stopwatch that has been given the threshold."""
 
     def poll(self, machine: Machine, report: Callable[[dict[str, Any]], None]) -> None:
         """Report what was slow since the last call."""
@@ -53,6 +54,8 @@ def _event_of(lap: SlowLap, app: App) -> SlowEvent:
         burst_calls_ms=round(lap.burst_calls_ns / NS_PER_MS, 1),
         is_ongoing=lap.is_ongoing,
     )
+    # A lap's id is either a message id, or stands for an activity such as garbage collection, which
+    # has no method, key or caller.
     if lap.id in ACTIVITY_NAMES:
         return event
     return msgspec.structs.replace(

@@ -1,6 +1,8 @@
 """The child that writes a snapshot: a fork of logic, which continues while the child encodes the
 state as it was.
 
+*Logic* is the process that holds the state, *consensus* runs Raft, and the *journal* owns the disk.
+
     consensus ── TAKE_SNAPSHOT ──► logic ── fork ──► child: state → records → zstd → packets
       ▲  │                           │                                                 │
       │  └─ DISCARD, RESTORE         │ child begun, child ended              socket pair │
@@ -13,12 +15,15 @@ state as it was.
 3. The journal writes the file, reads it back and checks it; only then is it used
    (runtime/journal/snapshot_writer.py, runtime/journal/snapshot_store.py).
 
-Logic forks because the alternative, to encode the state in slices between batches, costs it more.
-With a million accounts, a fork takes 13 to 17 ms of logic's time, and the longest pause is 13 ms.
-Slices take 120 to 670 ms, with pauses of 30 ms, since everything that is about to change must be
-copied first (a large dict as a whole); this does not include verification and compression. A fork
-needs more memory: 150 to 210 MB are copied, against 2 to 80 MB (CPU time of two runs on two
-cores).
+The alternative to a fork is to encode the state in slices between batches. That costs logic more
+time, since everything that is about to change must be copied first (a large dict as a whole). A
+fork needs more memory instead. With a million accounts, in two runs on two cores:
+
+             logic's CPU time   longest pause   memory copied
+    fork     13 to 17 ms        13 ms           150 to 210 MB
+    slices   120 to 670 ms      30 ms           2 to 80 MB
+
+The time for slices does not even include verification and compression.
 """
 
 import errno
@@ -38,6 +43,7 @@ from .invariant_check import InvariantCheck
 
 EXIT_NOT_ENCODABLE, EXIT_NO_JOURNAL = EXIT_BROKEN + 1, EXIT_BROKEN + 2
 VALUE_BYTES_MAX = 1_000
+"""The most that is kept of the description of a value that cannot be encoded."""
 PIECE_BYTES_MAX = slots.PACKET_BYTES_MAX - slots.PACKET.size
 
 
@@ -46,16 +52,19 @@ class SnapshotChild:
     """Starts one child at a time, and tells the journal about it."""
 
     socket: socket.socket
+    """The socket to the journal."""
     owner: Owner
+    """The ids of the cluster and the replica, for the file's header."""
     build: str
     """The build that this replica was started with. It applies the entries if the log does not keep
     the sources of the active build."""
     process: ForkedChild
     index: int = field(default=0, init=False)
+    """The entry after which the latest child's snapshot is taken."""
     invariants: InvariantCheck = field(factory=InvariantCheck, init=False)
     _refused: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 2 * mmap.PAGESIZE), init=False)
-    """Shared memory in which the child names the actor that the snapshot cannot hold. Only the
-    child writes to it."""
+    """Shared memory in which the child names the actor that the snapshot cannot hold: a length in 8
+    bytes, and then msgpack. Only the child writes to it."""
     _cpu_ns: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 8), init=False)
     """Shared memory in which the child records its CPU time. Logic clears it only while there is no
     child."""
@@ -102,6 +111,7 @@ class SnapshotChild:
         code = self.process.ended()
         if code is None or code >= 0:
             return code
+        # A negative code means that a signal has ended the child.
         return slots.ENDED_HUNG if self.process.has_hung else slots.ENDED_BY_SIGNAL
 
     @property
@@ -124,7 +134,8 @@ _decode = msgspec.msgpack.Decoder(tuple[int, bytes, str]).decode
 
 
 def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) -> int:
-    """Send the bytes of the file, or a message that explains the failure."""
+    """Send the bytes of the file, or a message that explains the failure. This runs in the child,
+    and returns its exit status."""
     active = machine.build
     header = SnapshotHeader(
         cluster_id=child.owner.cluster_id,
@@ -164,6 +175,8 @@ def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) 
 
 @define
 class _Packets:
+    """Sends the journal the packets for the snapshot of entry `index`."""
+
     socket: socket.socket
     index: int
 

@@ -35,8 +35,11 @@ class Snapshots:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     _newest: SnapshotChild = field(init=False)
+    """Whichever of the two children was started last."""
     _is_cost_noted: bool = field(default=False, init=False)
+    """Whether `_costs` already has the costs of that child's snapshot."""
     _costs: memoryview = field(init=False)
+    """The words in shared memory from which consensus reads the costs."""
 
     def __attrs_post_init__(self) -> None:
         self._newest, self._costs = self.regular, self.counters.words["recovery_costs"]
@@ -62,9 +65,11 @@ class Snapshots:
         Consensus asks only after the last snapshot has finished. But on busy cores, that snapshot's
         low-priority child may not have exited yet.
         """
-        # A regular child that has sent its snapshot only checks invariants, beside an interim one.
-        may_stay = request.reason == slots.INTERIM and self.regular.cpu_ns is not None
-        for child in (self.interim,) if may_stay else (self.interim, self.regular):
+        # The regular child has a `cpu_ns` once it has sent its snapshot. From then on it only
+        # checks invariants, which it can go on doing while an interim snapshot is written.
+        regular_may_stay = request.reason == slots.INTERIM and self.regular.cpu_ns is not None
+        in_the_way = (self.interim,) if regular_may_stay else (self.interim, self.regular)
+        for child in in_the_way:
             if child.pid:
                 child.process.kill()
 
@@ -84,7 +89,8 @@ class Snapshots:
         return reason
 
     def collect(self, tell_journal: Callable[[bytes], None]) -> Iterator[tuple[int, bytes, str]]:
-        """Report the children that have ended, and yield each actor that one could not encode."""
+        """Report the children that have ended, and yield each actor that a child could not encode:
+        its type, its key and the offending value."""
         for child in (self.regular, self.interim):
             if (status := child.ended()) is not None:
                 tell_journal(slots.pack_snapshot_ended(child.index, status))

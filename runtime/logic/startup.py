@@ -1,7 +1,11 @@
 """Starts logic: builds the state machine and its helpers for an application that has been imported.
 
-It changes nothing that belongs to the whole interpreter, such as signal handlers, logging or the
-garbage collector. runtime/supervisor/child_main.py does that.
+*Logic* is the process that applies committed log entries to the actors. A *build* is one version of
+the app's code. The replica *offers* the build that it was started with, but runs the *active* one,
+which the log names.
+
+This module changes nothing that belongs to the whole interpreter, such as signal handlers, logging
+or the garbage collector. runtime/supervisor/child_main.py does that.
 """
 
 import socket
@@ -49,8 +53,8 @@ def start_logic(
     spin_ns: int | None = None,
     on_replay: Callable[[bool], None] = lambda _: None,
 ) -> Logic:
-    """Build logic. `packets` is the socket to the journal, and `child_for` makes the fork for a
-    task of this name."""
+    """Build logic. `position` is the shared memory in which logic shows what it is running,
+    `packets` is the socket to the journal, and `child_for` makes the fork for a named task."""
     config, identity, report = wiring.config, wiring.identity, wiring.report
     app, build = loader.app, Build.read(loader.offered.names)
     limits, seed = Limits(**identity.limits), identity.hash_seed
@@ -59,10 +63,10 @@ def start_logic(
 
     def rebuild(content: Iterable[bytes]) -> Machine:
         # This is None unless leftfold's first release wrote the snapshot, and logged no sources.
-        first = loader.first_record(check.build)
+        legacy_build = loader.first_record(check.build)
         schema, content = peek_schema(content)
         machine = Machine.restore(
-            app if first is None else loader.load(first),
+            app if legacy_build is None else loader.load(legacy_build),
             limits,
             seed,
             content,
@@ -74,8 +78,8 @@ def start_logic(
         )
         if not config.accept_build:
             check_release(machine, schema)
-        if first is not None and machine.build is None:
-            machine.name_build(first)
+        if legacy_build is not None and machine.build is None:
+            machine.name_build(legacy_build)
         machine.use_memory_gauge(position.memory_percent)
         return machine
 
@@ -134,6 +138,8 @@ def _snapshots(
 def _report_build(
     loader: BuildLoader, report: Callable[[dict[str, object]], None], machine: Machine
 ) -> None:
+    """Report the names and ids of the active build's messages and handlers, and any libraries that
+    have changed since that build first ran."""
     names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
     report({"messages": names})
     handlers = msgspec.to_builtins(handler_names(machine.app))
@@ -158,7 +164,9 @@ def _what_the_log_lacks(loader: BuildLoader) -> str:
             "needs a clean stop of all replicas first, and can bring no migration."
         )
     if loader.omitted:
-        omitted = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
+        omitted = ", ".join(loader.omitted[:3])
+        if len(loader.omitted) > 3:
+            omitted += ", …"
         return (
             f"The log has no room for the app's data files {omitted}: a replay reads whichever "
             "files are present at that time."

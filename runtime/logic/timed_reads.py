@@ -2,6 +2,10 @@
 
 They wait for a new entry, which brings a newer time. One entry serves them all.
 
+The consensus process describes the situation in a `NeededTime`: the oldest log time that a read may
+see, and a `reason` that is not 0 if this replica cannot write an entry. A `NeededTime` with a
+reason is an *obstacle*. A read is held as its *slot*, the encoded request.
+
 Guarantees: each read stops waiting once the state has the time that it needs, or once this replica
 no longer leads. A query also stops waiting if the disk is full, and after WAIT_NS_MAX.
 """
@@ -23,9 +27,13 @@ ELSEWHERE = (slots.REFUSED_NOT_LEADER, slots.REFUSED_DRAINING)
 
 
 class _Waiting(NamedTuple):
+    """A read that waits."""
+
     slot: bytes
     needed: NeededTime
+    """What consensus had said when the read arrived."""
     due_ns: int
+    """When a query gives up, by `TimedReads.clock_ns`."""
 
     def obstacle(self, newest: NeededTime, now_ns: int) -> NeededTime | None:
         """Return what ends this read's wait without an entry, if anything does."""
@@ -33,7 +41,8 @@ class _Waiting(NamedTuple):
             return self.needed
         if newest.reason in ELSEWHERE:
             return newest
-        if slots.HEADER.unpack_from(self.slot)[1] == slots.SUBSCRIBE:
+        _, kind, _ = slots.HEADER.unpack_from(self.slot)
+        if kind == slots.SUBSCRIBE:
             # A subscription goes on waiting, since a refusal would make its client pause all other
             # requests too.
             return None
@@ -50,6 +59,7 @@ class TimedReads:
     waiting: list[_Waiting] = field(factory=list[_Waiting], init=False)
     _bytes: int = field(default=0, init=False)
     _requested_ns: int = field(default=0, init=False)
+    """The log time that consensus was last asked for."""
 
     def add(self, slot: bytes, needed: NeededTime) -> bool:
         """Let a read wait. Returns False if too many do."""

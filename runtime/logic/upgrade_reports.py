@@ -1,4 +1,9 @@
-"""Tells operators what a change of the build has done to the data, to access and to older clients."""
+"""Tells operators what a change of the build has done to the data, to access and to older clients.
+
+A *build* is one version of the app's code, and a *switch* replaces the active build. A *withdrawn*
+build is one that was rolled back, aborted or refused. Here `old` is the app that was active before
+the switch, and `new` the one after it. So in a rollback, `old` is the more recently written code.
+"""
 
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
@@ -57,13 +62,17 @@ def upgrade_warnings(
             warnings += _data_file_warnings(machine)
             warnings += _lost_method_warnings(old, new, called)
             warnings += _lost_argument_warnings(old, new)
-        warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
+        if widenings is None:
+            warnings += widenings_between(old, new, machine.state)
+        else:
+            warnings += widenings
         if machine.state.withdrawn_build or machine.release.undone:
             warnings += machine.release.warnings
             warnings += _migration_warnings(old, machine)
         else:
             warnings += machine.release.warnings + advice.advice_for(new)
-            warnings += (each.sentence for each in release_findings(old, new, machine.migrated))
+            findings = release_findings(old, new, machine.migrated)
+            warnings += (finding.sentence for finding in findings)
     return warnings
 
 
@@ -120,6 +129,7 @@ def _lost_method_warnings(old: App, new: App, called: Collection[int]) -> Iterat
 
 
 def _lost_argument_warnings(old: App, new: App) -> Iterator[str]:
+    """Name the arguments that the withdrawn build had added, and that the rollback removes."""
     if lost := sorted(added_arguments(new.shared_schema(), old.shared_schema())):
         yield (
             f"This build lacks {_listed(lost)}. A call that passes such an argument now fails, and "
@@ -133,6 +143,7 @@ def _listed(names: list[str]) -> str:
 
 
 def _client_methods(app: App) -> dict[int, str]:
+    """Return the names of the methods that clients may call, by message id."""
     routes = app.commands | app.queries
     return {id: route.method.name for id, route in routes.items() if not route.method.internal}
 

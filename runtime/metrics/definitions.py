@@ -134,22 +134,21 @@ _SCHEMAS = {
 def schema() -> dict[str, Schema]:
     """Return the metrics of the four processes, including the fill level of the rings that each
     reads."""
-    return {
-        process: recording.merge_schemas(
-            (
-                _SCHEMAS[process],
-                Schema(tuple(f"{ring.name}_used_bytes" for ring in rings_of(process)[0])),
-                recording.schema_of(process),
-            )
+    schemas: dict[str, Schema] = {}
+    for process in PROCESSES:
+        consumed, _ = rings_of(process)
+        fill_levels = Schema(tuple(f"{ring.name}_used_bytes" for ring in consumed))
+        schemas[process] = recording.merge_schemas(
+            (_SCHEMAS[process], fill_levels, recording.schema_of(process))
         )
-        for process in PROCESSES
-    }
+    return schemas
 
 
 def publish_fill(
     counters: Counters, consumers: Mapping[str, Consumer], producers: Mapping[str, Producer]
 ) -> None:
-    """Publish how many bytes are in the rings of consensus, which calls this from time to time."""
+    """Publish how many bytes are in the rings that consensus reads, and in BACKLOG_RINGS. Consensus
+    calls this from time to time."""
     backlogs = {name: producers[name] for name in BACKLOG_RINGS}
     for name, ring in {**consumers, **backlogs}.items():
         counters.counters[f"{name}_used_bytes"].set(ring.used())
@@ -166,6 +165,7 @@ def record_reached(
     Its elements begin with the entry's index and the time at which it was *sequenced*, or given its
     place in the log.
     """
+    # Some histograms also keep the times of single entries, for `leftfold trace`.
     trail = histogram if isinstance(histogram, EntryTimes) else None
     while waiting and waiting[0][0] <= through:
         index, since_ns, *_ = waiting.popleft()

@@ -3,9 +3,10 @@
 A *ring* is a queue in shared memory between two of the replica's processes. A *doorbell* lets one
 process wake another that sleeps for lack of work.
 
-C writes the first two into the metrics file, once for each batch: a ring end knows when data was
-written, read and released (shm/ring.h), and a doorbell when its process fell asleep and woke
-(shm/waiting.h). Metrics that only one process has are recorded in that process's own modules.
+C writes the metrics of rings and waits into the metrics file, once for each batch: a ring end knows
+when data was written, read and released (shm/ring.h), and a doorbell when its process fell asleep
+and woke (shm/waiting.h). Metrics that only one process has are recorded in that process's own
+modules.
 
 With LEFTFOLD_RECORDING=off these metrics stay at zero, which allows their cost to be measured. With
 `metrics`, only the slow log is off, so the output does not depend on how busy the machine is.
@@ -35,18 +36,22 @@ DOORBELL = ("waits", "parks", "timeouts", "timeout_rescues", "spurious", "rings"
 assert len(DOORBELL) == DOORBELL_COUNTS
 
 CLAIMED = {GATEWAY: "ingress"}
-"""The ring into which a process writes its batches directly. The time from claim to commit is the
-time to make a batch."""
+"""The ring into which a process writes its batches directly. The process first *claims* space in
+the ring, and commits it when the batch is complete. The time between the two is recorded."""
 
 
 def schema_of(process: str) -> Schema:
     """Return the metrics that this module records for a process."""
     consumed, _ = rings_of(process)
-    trails = (
-        {table_name_of(name): WORDS for name in TRACED_HISTOGRAMS} if process == CONSENSUS else {}
-    )
-    names = (ring.name for ring in consumed if ring.name in hop_times.RINGS)
-    trails |= dict.fromkeys(map(hop_times.table_name_of, names), hop_times.WORDS)
+    # *Trails* are the tables with the times of single entries, for `leftfold trace`. This dict has
+    # the size of each table in words, by its name.
+    trails: dict[str, int] = {}
+    if process == CONSENSUS:
+        for histogram in TRACED_HISTOGRAMS:
+            trails[table_name_of(histogram)] = WORDS
+    for ring in consumed:
+        if ring.name in hop_times.RINGS:
+            trails[hop_times.table_name_of(ring.name)] = hop_times.WORDS
     claimed = [f"{CLAIMED[process]}_claim_ns"] if process in CLAIMED else []
     return Schema(
         histograms=(

@@ -91,6 +91,7 @@ class ServerReading:
 
 def read_servers(directory: Path) -> dict[str, ServerReading]:
     """Return the servers that have reported to a replica since it started, by name."""
+    # Sort by length first, so that web-2 comes before web-10.
     paths = sorted(directory.glob(f"*{SUFFIX}"), key=lambda path: (len(path.name), path.name))
     return {path.stem: reading for path in paths if (reading := _read(path)) is not None}
 
@@ -139,7 +140,9 @@ def _read(path: Path) -> ServerReading | None:
 def _started_ticks(pid: int) -> int | None:
     """Return when a process started, in clock ticks since the boot, or None if it has exited."""
     try:
+        # Skip the process's name, which is in parentheses and may contain spaces.
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except OSError:
         return None
-    return None if fields[0] in (b"Z", b"X") else int(fields[START_TIME_FIELD])
+    has_exited = fields[0] in (b"Z", b"X")  # Its state is "zombie" or "dead".
+    return None if has_exited else int(fields[START_TIME_FIELD])

@@ -66,7 +66,7 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_replayable(self) -> bool:
-        """Whether the log has this call."""
+        """Whether the log has this call. It lacks queries, whose position has no ordinal."""
         return "." in (self.position or "")
 
     def remedy(self, directory: object) -> str:
@@ -134,17 +134,19 @@ def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
 def latest_events(status: Mapping[str, Any], count: int) -> list[SlowEvent]:
     """Return the latest slow events for a short display.
 
-    Of the slow requests, only the last is included, and of each process's waits for a core too. On
-    a busy machine, these would hide all else. A burst appears only with its latest report.
+    On a busy machine, slow requests and waits for a core would hide all else. So of these two
+    kinds, only each process's last event is included. A burst appears only with its latest report.
     """
     events = slow_events(status)
-    last = {(event.kind, event.process): event for event in events}
+    last_of_kind = {(event.kind, event.process): event for event in events}
     bursts = [event for event in events if event.burst_calls]
-    outdated = {id(event) for event in bursts[:-1] if event.is_ongoing}  # Bursts never overlap.
-    shown = [
-        event
-        for event in events
-        if id(event) not in outdated
-        and (event.kind not in (CORE_WAIT, REQUEST) or event is last[event.kind, event.process])
-    ]
+    # Bursts never overlap, so the next report of a burst supersedes that of an ongoing one.
+    outdated = {id(event) for event in bursts[:-1] if event.is_ongoing}
+    shown: list[SlowEvent] = []
+    for event in events:
+        is_frequent = event.kind in (CORE_WAIT, REQUEST)
+        if is_frequent and event is not last_of_kind[event.kind, event.process]:
+            continue
+        if id(event) not in outdated:
+            shown.append(event)
     return shown[max(0, len(shown) - count) :]

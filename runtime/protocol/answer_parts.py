@@ -25,7 +25,8 @@ def split(run: bytes, part_bytes: int = PART_BYTES) -> bytes:
     view, slots, at = memoryview(run), list[bytes | memoryview](), 0
     while at < len(run):
         length = HEADER.unpack_from(run, at)[0]
-        answer, at = view[at : at + length], at + length + -length % 8
+        answer = view[at : at + length]
+        at += length + -length % 8  # Each slot is padded to a multiple of 8 bytes.
         if length <= part_bytes:
             slots.append(padded(bytes(answer)))
             continue
@@ -49,7 +50,8 @@ class Joiner:
         """Add a part, and return the ANSWER frame if it is now complete. Raises ValueError if the
         part does not fit the answer."""
         content = memoryview(part)[HEADER.size :]
-        if HEADER.unpack_from(part)[2] & FIRST_PART:
+        _, _, tag = HEADER.unpack_from(part)
+        if tag & FIRST_PART:
             if len(content) < REPLY.size:
                 raise ValueError("the first part of an answer lacks its header")
             length, kind, _ = HEADER.unpack_from(content)

@@ -6,6 +6,9 @@ build that applies the entries after it.
 Releases of leftfold compute the name of the same code in different ways, so a build has several
 names. A replica writes all of them, and two builds are the same if they have a name in common.
 
+The names are in this order: the current name, which operators see; any names that add a suffix to
+it, to mark a property of the build; and the older names, ending with that of the first release.
+
 The body of a TERM_START entry and the header of a snapshot hold the names, one on each line.
 The first release (c87f290) knows only one name, of the form FIRST: a hash of the code, followed by
 the versions of leftfold and Python. It compares the whole string. Here only the hash is compared,
@@ -19,6 +22,8 @@ from attrs import frozen
 from ...actors.protocol.build_record import name_with_data
 
 FIRST = re.compile(r"([0-9a-f]{16}) leftfold-\S+ python-(\d+)\.(\d+)")
+"""A name as the first release wrote it. The groups are the hash, and Python's major and minor
+version."""
 ENTROPY = " with entropy"
 SCREENING = " with screening"
 
@@ -128,7 +133,10 @@ class Build:
         """
         if not self.is_same_as(named):
             return named
-        return Build(tuple(dict.fromkeys((*self.names[:-1], *named.names[:-1], named.names[-1]))))
+        # Only `named` supplies the last name, which is the one that the first release reads.
+        names = (*self.names[:-1], *named.names)
+        return Build(tuple(dict.fromkeys(names)))
 
     def _hashes(self) -> set[str]:
+        """Return the names, with each that has the form FIRST reduced to its hash."""
         return {match[1] if (match := FIRST.fullmatch(name)) else name for name in self.names}

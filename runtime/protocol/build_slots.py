@@ -78,7 +78,7 @@ class ActiveBuild:
     """The entry at which this build replaced other code. It is 0 if the build replaced none, or
     came with a snapshot."""
     frees: tuple[int, ...] = field(default=(), converter=_ids)
-    """The ids of the build's commands that are marked `frees=True`."""
+    """The ids of the build's commands that are marked `frees=True`, because they free memory."""
     frees_by_name: dict[str, int] = field(factory=dict[str, int], kw_only=True, hash=False)
     """The ids of those commands in `frees` that a request may identify by name, keyed by that
     name."""
@@ -116,8 +116,10 @@ def _first_warnings(warnings: list[str]) -> list[str]:
 def _shortened(text: str, bytes_max: int) -> str:
     """Return as much of a text as fits into `bytes_max` bytes of JSON, where a character takes up
     to 12 bytes."""
-    sizes = accumulate(len(json.dumps(character)) - 2 for character in text[:bytes_max])
-    return text[: sum(size <= bytes_max for size in sizes)]
+    # The 2 is for the quotes that `dumps` adds.
+    prefix_sizes = accumulate(len(json.dumps(character)) - 2 for character in text[:bytes_max])
+    fitting_count = sum(1 for size in prefix_sizes if size <= bytes_max)
+    return text[:fitting_count]
 
 
 def unpack_active_build(slot: memoryview) -> ActiveBuild:

@@ -8,6 +8,10 @@ A *session* is a client's numbered series of requests, which outlives its connec
 Sans-IO: `Decoder.receive(data)` takes the bytes that a socket returned and returns the frames that
 are complete. actors/protocol/slot_layout.py defines the layouts. runtime/client/session.py decides what a
 frame does to a session.
+
+The file has, in this order: constants and layouts; a class for each frame that a gateway sends;
+`Decoder` and `decode`, which make those from bytes; and a function for each frame that a client
+sends, from `hello` on.
 """
 
 from collections.abc import Callable, Iterator
@@ -47,14 +51,17 @@ client that sets only some of these bits is from before 0.8.0, and is refused.""
 READS_SECRET = 0x1000
 """The client wants the Secret for its token (member_proof.py)."""
 ALL_CAN_PROVE = 1
-"""The tag of a ROSTER. Without it, a client before 0.11.0 would send its token to unproven members."""
+"""The tag of a ROSTER, which says that every member can prove its membership to a client
+(member_proof.py). Without it, a client before 0.11.0 would send its token to unproven members."""
 DETACH = 1
-"""The tag of an UNSUBSCRIBE that frees its session's route."""
+"""The tag of an UNSUBSCRIBE that frees its session's *route*: the gateway's record of which
+connection the session uses."""
 READS_QUEUED = 0x400
 """The client wants Queued while its requests wait for admission."""
 READS_BUILD = 0x100
 """The client wants an Activation whenever another build becomes active."""
 ANY_CLUSTER = bytes(16)
+"""The cluster id in the HELLO of a client that does not ask for a particular cluster."""
 LAST_REQUEST_MAX = 1 << 62
 """The highest valid request number in a reply to OPEN. No session gets this far, and a client's
 signed 64-bit numbers can still count on from it."""
@@ -212,8 +219,9 @@ class EventFrame:
 class Subscribed:
     """The answer to SUBSCRIBE: `count` retained events follow, which only this client gets.
 
-    After them the client gets every new event from `index` on. If `partial` is set, it does not:
-    there are more retained events, and the client must subscribe again after the last of these.
+    Those events take `size` bytes. After them the client gets every new event from `index` on,
+    unless `partial` is set. In that case there are more retained events, and the client must
+    subscribe again after the last one that it has received.
     """
 
     session: bytes
@@ -286,8 +294,15 @@ class Queued:
 class Refused:
     """The replica did not add the request to the log.
 
-    `reason` is 1 not leader, 2 not ready, 3 disk full, 4 draining, 5 memory full, 7 the client
-    has yet to read earlier large answers, 8 it has recalled the request.
+    The values of `reason` are:
+
+        1  the replica does not lead     5  its memory is full
+        2  it is not ready               7  the client has yet to read earlier large answers
+        3  its disk is full              8  the client has recalled the request
+        4  it is stopping
+
+    `refused_type` is the type of the request's frame, since a query and a command may have the same
+    number.
     """
 
     reason: int
@@ -330,7 +345,8 @@ class Roster:
         room = bytes_max - ROSTER.size - sum(len(f"{id}=,") for id in self.members)
         listed: list[bytes] = []
         for id, address in self.members.items():
-            room -= len(encoded := address.encode())
+            encoded = address.encode()
+            room -= len(encoded)
             listed.append(b"%d=%s" % (id, encoded if room >= 0 else b""))
         text = b",".join(listed)
         fields = (self.term, self.leader, self.election_ms)
@@ -357,7 +373,8 @@ Frame: TypeAlias = (
 
 
 Take: TypeAlias = Callable[[bytearray, int], int]
-"""Consumes complete frames from an offset on, and returns the offset after them."""
+"""A function that gets the buffer and an offset, handles as many complete frames there as it wants
+to, and returns the offset after them."""
 
 
 @define
@@ -390,7 +407,7 @@ class Decoder:
             try:
                 whole = bytes(buffer[at : at + length])
                 if kind == SlotType.ANSWER_PART:
-                    whole = self._joiner.add(whole)
+                    whole = self._joiner.add(whole)  # This is None until the last part.
                 frame = None if whole is None else decode(whole)
             except (ValueError, ArithmeticError) as error:
                 raise ProtocolError(f"a frame of type {kind} that cannot be decoded") from error
@@ -408,8 +425,8 @@ class Decoder:
 def decode(frame: bytes) -> Frame:
     """Decode a complete frame. Raises ValueError if a gateway sends no such frame."""
     _, kind, tag = HEADER.unpack_from(frame)
-    fixed = FIXED_BYTES.get(kind)
-    if fixed is None or len(frame) < fixed:
+    fixed_bytes = FIXED_BYTES.get(kind)
+    if fixed_bytes is None or len(frame) < fixed_bytes:
         raise ValueError
     match kind:
         case SlotType.REPLY | SlotType.ANSWER:
@@ -422,10 +439,10 @@ def decode(frame: bytes) -> Frame:
             return Welcome(tag, *WELCOME.unpack_from(frame)[3:])
         case SlotType.SUBSCRIBED:
             _, _, _, session, request, index, size, count = SUBSCRIBED.unpack_from(frame)
-            return Subscribed(session, request, index, size, count, bool(tag & 1))
+            return Subscribed(session, request, index, size, count, partial=bool(tag & 1))
         case SlotType.EVENTS_LOST:
-            _, _, _, session, request, *floor = EVENTS_LOST.unpack_from(frame)
-            return Lost(session, request, (floor[0], floor[1], floor[2]), bool(tag & 1))
+            _, _, _, session, request, index, ordinal, number = EVENTS_LOST.unpack_from(frame)
+            return Lost(session, request, (index, ordinal, number), is_withheld=bool(tag & 1))
         case SlotType.PROGRESS:
             return Progress(PROGRESS.unpack_from(frame)[3:])
         case SlotType.QUEUED:
@@ -436,7 +453,8 @@ def decode(frame: bytes) -> Frame:
         case SlotType.REFUSED:
             _, _, _, session, request = REFUSED.unpack_from(frame)
             hint = frame[REFUSED.size :].decode(errors="replace")
-            return Refused(tag & 0xFF, tag >> 8, session, request, hint)
+            reason, refused_type = tag & 0xFF, tag >> 8
+            return Refused(reason, refused_type, session, request, hint)
         case SlotType.ERROR:
             return Error(tag, frame[HEADER.size :].decode(errors="replace"))
         case SlotType.PROOF:
@@ -445,10 +463,11 @@ def decode(frame: bytes) -> Frame:
             return Secret(*SECRET.unpack_from(frame)[3:])
         case SlotType.ROSTER:
             _, _, _, term, leader, election_ms = ROSTER.unpack_from(frame)
-            listed = (each.partition("=") for each in frame[ROSTER.size :].decode().split(","))
-            members = {int(id): at for id, _, at in listed if id}
+            # The rest of the frame is text: ID=ADDRESS,ID=ADDRESS,...
+            listed = (member.partition("=") for member in frame[ROSTER.size :].decode().split(","))
+            members = {int(id): address for id, _, address in listed if id}
             return Roster(term, leader, election_ms, members)
-        case _:
+        case _:  # Of the types in FIXED_BYTES, only PONG is left. It has the layout of a PING.
             return Pong(PING.unpack_from(frame)[3])
 
 
@@ -502,7 +521,7 @@ def greeting(
     reads_secret: bool = False,
     reads_queued: bool = False,
 ) -> bytes:
-    """HELLO, and then the features that this client supports, in the tag of a PING."""
+    """Return a HELLO, followed by a PING whose tag has the features that this client supports."""
     features = READS_NOTICES
     if reads_secret:
         features |= READS_SECRET
@@ -522,7 +541,8 @@ def open_session(
     """Return the frame that creates a session in the cluster, or resumes it if it exists.
 
     `caller` (UTF-8) is the identity that the session acts for. `since` is the log index that an
-    evictable session names. Both must be the same each time that the session is opened.
+    *evictable* session names; the cluster may delete such a session to make room. Both must be the
+    same each time that the session is opened.
     """
     length = COMMAND.size + len(caller)
     return COMMAND.pack(length, SlotType.OPEN, kind, session, since, 0, len(caller), 0) + caller
@@ -547,7 +567,8 @@ def query(
     stamp: int = 0,
 ) -> bytes:
     """Return a query. Queries are numbered separately from commands. `caller` identifies the
-    sender, and needs no open session."""
+    sender, and needs no open session. `stamp` is set by a web server, and says on which build it
+    relied when it exposed the method (actors/machine/withdrawn_methods.py)."""
     length = COMMAND.size + len(key) + len(body) + len(caller)
     caller_field = CALLER_FOLLOWS + len(caller) if caller else 0
     fields = (message_id, session, number, caller_field | stamp, len(key), version)

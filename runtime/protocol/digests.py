@@ -27,9 +27,14 @@ between two replicas:
     applied  SETTLED         logic → consensus   u64 index of an entry from which the digests
                                                  of all replicas are equal again
 
-The lowest byte of each command's digest says where the output came from: an `OutputOrigin`. For a
-CHECK entry that asks for a table (actors/snapshot/comparison.py), the "digests" are the table's
-checksums. The comparison itself is in runtime/consensus/divergence/.
+A *slot* is one message in a ring, and its *tag* is a field of its header. The messages serve three
+steps: digests show that two replicas differ at some entry; the digests of that entry's ordinals
+show at which command; and logic then names the *culprit*, the actor whose outputs or state differ.
+
+The lowest byte of each command's digest says where the output came from: an `OutputOrigin`. The
+messages for ordinals also serve to compare states: if a CHECK entry asks for a table of checksums
+of the state (actors/snapshot/comparison.py), they carry those checksums in place of digests. The
+comparison itself is in runtime/consensus/divergence/.
 """
 
 import struct
@@ -151,7 +156,7 @@ def pack_ordinals(index: int, digests: array[int] | None) -> Iterator[bytes]:
     if digests is None:
         yield _ORDINALS.pack(_ORDINALS.size, slots.ORDINALS, _LAST | _GONE, index, 0)
         return
-    for first in range(0, len(digests) or 1, PART):
+    for first in range(0, len(digests) or 1, PART):  # Even no digests take one slot.
         part = digests[first : first + PART].tobytes()
         length = _ORDINALS.size + len(part)
         tag = _LAST if first + PART >= len(digests) else 0
@@ -222,7 +227,7 @@ def unpack_culprit(slot: memoryview) -> tuple[int, bytes, bool]:
 
 
 def pack_settled(index: int) -> bytes:
-    """Return a SETTLED slot."""
+    """Return a SETTLED slot. Like the head of a CULPRIT, it is a header and one number."""
     return _CULPRIT.pack(_CULPRIT.size, slots.SETTLED, 0, index)
 
 

@@ -85,7 +85,9 @@ def outputs_note(distance: int, digest: int) -> int:
     The note holds the digest of logic's output up to an earlier entry, which lies `distance`
     entries back. A replay checks its own digest against this (runtime/logic/replay_digests.py).
     """
-    return distance | digest << 16 if digest and distance <= DISTANCE_MAX else 0
+    if digest and distance <= DISTANCE_MAX:
+        return digest << 16 | distance
+    return 0
 
 
 def read_outputs_note(note: int) -> tuple[int, int]:

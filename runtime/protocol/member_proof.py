@@ -70,7 +70,9 @@ class MemberKeys:
         """Add the keys of another member, and return whether any was new."""
         if _by_id(encoded).keys() <= self._keys.keys():
             return False
-        self._keys = _by_id(self._own + b"".join(_by_id(encoded).values()) + self.encode())
+        # Only the first KEYS_MAX are kept. So the own key goes first, and then the received ones.
+        received = b"".join(_by_id(encoded).values())
+        self._keys = _by_id(self._own + received + self.encode())
         return True
 
     def secret_for(self, token: str) -> Secret:

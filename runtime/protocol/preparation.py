@@ -102,6 +102,7 @@ def unpack_progress(slot: memoryview) -> Progress:
     """Read logic's reply."""
     stage, percent = _PROGRESS.unpack_from(slot, HEADER_BYTES)
     text = bytes(slot[HEADER_BYTES + _PROGRESS.size :]).decode(errors="ignore")
+    # The slot has one text: the forecast while the replica prepares, and otherwise the failure.
     if stage == Stage.PREPARING:
         return Progress(Stage.PREPARING, percent, forecast=text)
     return Progress(Stage(stage), percent, text)

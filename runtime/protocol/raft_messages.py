@@ -59,6 +59,8 @@ NUMBER_MAX = (1 << 62) - 1
 _ENVELOPE = Struct("<IHHQQ")
 _ADDRESSED = ("target", "source", "term")
 _FLAG_MAX = 1
+_PREV_INDEX_AT = 3
+"""Where `prev_index` is among the numbers of an AppendEntries: after target, source and term."""
 
 
 class Malformed(LeftfoldError):
@@ -71,16 +73,21 @@ class Layout:
 
     tag: int
     kind: type[Any]
+    """The message's class."""
     numbers: tuple[str, ...]
+    """The names of its u64 fields in order, beginning with target, source and term."""
     flags: int
     """How many of the last numbers are flags, that is, 0 or 1."""
     tail: str
     """The field of variable length after the numbers, or empty if there is none."""
     struct: Struct
+    """The format of the slot's header and the numbers."""
     values: Callable[[Any], tuple[int, ...]]
+    """Returns the numbers of a message, in order."""
 
 
 def _layout(tag: int, kind: type[Any], numbers: str, flags: str = "", tail: str = "") -> Layout:
+    """Make a layout. `numbers` and `flags` are names of fields, separated by spaces."""
     names = (*_ADDRESSED, *numbers.split(), *flags.split())
     return Layout(
         tag, kind, names, len(flags.split()), tail, Struct(f"<IHH{len(names)}Q"), attrgetter(*names)
@@ -187,10 +194,10 @@ def check(slot: bytes | memoryview) -> Envelope:
     """Check that a slot, without its padding, is a well-formed message. Raises Malformed."""
     layout, numbers = _numbers(slot)
     if layout.tail == "entries":
-        # In AppendEntries, the number after target, source and term is `prev_index`.
-        for _ in _entries(memoryview(slot)[layout.struct.size :], numbers[3]):
+        # `_entries` checks each entry as it yields it.
+        for _ in _entries(memoryview(slot)[layout.struct.size :], numbers[_PREV_INDEX_AT]):
             pass
-    return Envelope(layout.tag, numbers[0], numbers[1])
+    return Envelope(layout.tag, target=numbers[0], source=numbers[1])
 
 
 def decode(slot: bytes | memoryview) -> PeerMessage:
@@ -206,7 +213,7 @@ def decode(slot: bytes | memoryview) -> PeerMessage:
     if layout.tail == "entries":
         fields["entries"] = tuple(
             Entry(index, term, time_ns, kind, bytes(body), note)
-            for index, term, time_ns, kind, body, note in _entries(tail, numbers[3])
+            for index, term, time_ns, kind, body, note in _entries(tail, numbers[_PREV_INDEX_AT])
         )
     else:
         fields[layout.tail] = bytes(tail)
@@ -215,14 +222,15 @@ def decode(slot: bytes | memoryview) -> PeerMessage:
 
 
 def _numbers(slot: bytes | memoryview) -> tuple[Layout, tuple[int, ...]]:
+    """Check all of a slot but its tail, and return its layout and its numbers. Raises Malformed."""
     if len(slot) < slots.HEADER_BYTES:
         raise Malformed(f"a message of {len(slot)} bytes")
     length, kind, tag = slots.HEADER.unpack_from(slot)
     layout = _BY_TAG.get(tag)
     if kind != slots.RAFT_MESSAGE or layout is None:
         raise Malformed(f"a slot of type {kind} and tag {tag} where a message was expected")
-    fixed = layout.struct.size
-    if length != len(slot) or length < fixed or (length > fixed and not layout.tail):
+    fixed_bytes = layout.struct.size
+    if length != len(slot) or length < fixed_bytes or (length > fixed_bytes and not layout.tail):
         raise Malformed(f"{layout.kind.__name__} of {length} bytes, of which {len(slot)} arrived")
     numbers: tuple[int, ...] = layout.struct.unpack_from(slot)[3:]
     if max(numbers) > NUMBER_MAX or (layout.flags and max(numbers[-layout.flags :]) > _FLAG_MAX):
@@ -231,6 +239,7 @@ def _numbers(slot: bytes | memoryview) -> tuple[Layout, tuple[int, ...]]:
 
 
 def _too_large(layout: Layout, numbers: tuple[int, ...]) -> str:
+    """List the numbers and flags that exceed their limits, for an error."""
     first_flag = len(numbers) - layout.flags
     return ", ".join(
         f"{name} {number}"
@@ -240,13 +249,17 @@ def _too_large(layout: Layout, numbers: tuple[int, ...]) -> str:
 
 
 def _entries(run: memoryview, index: int) -> Iterator[tuple[int, int, int, int, memoryview, int]]:
-    """(index, term, time_ns, kind, body, note) of each entry that follows `index`."""
+    """Check the ENTRY slots in `run`, which must continue the log after entry `index`, and yield
+    (index, term, time_ns, kind, body, note) for each. Raises Malformed.
+
+    The note is the leader's digest of earlier outputs (`outputs_note` in log_slots.py).
+    """
     at = 0
     while at < len(run):
         index += 1
         if len(run) - at < slots.ENTRY_HEADER_BYTES:
             raise Malformed(f"an entry {index} of {len(run) - at} bytes")
-        length, kind, tag, actual, term, time_ns, entry_kind, distance, digest = (
+        length, kind, tag, found_index, term, time_ns, entry_kind, distance, digest = (
             slots.ENTRY_FIELDS.unpack_from(run, at)
         )
         end = at + slots.padded(length)
@@ -254,9 +267,9 @@ def _entries(run: memoryview, index: int) -> Iterator[tuple[int, int, int, int, 
             raise Malformed(
                 f"a slot of type {kind} and {length} bytes where entry {index} was expected"
             )
-        if actual != index or term > NUMBER_MAX:
-            raise Malformed(f"entry {actual} of term {term} where entry {index} was expected")
-        if tag or any(run[at + length : end]):
+        if found_index != index or term > NUMBER_MAX:
+            raise Malformed(f"entry {found_index} of term {term} where entry {index} was expected")
+        if tag or any(run[at + length : end]):  # The tag and the padding must be zero.
             raise Malformed(f"entry {index} with nonzero reserved bytes")
         body = run[at + slots.ENTRY_HEADER_BYTES : at + length]
         yield index, term, time_ns, entry_kind, body, distance | digest << 16

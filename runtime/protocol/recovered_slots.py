@@ -22,12 +22,17 @@ parts, and of the last one."""
 
 
 _RECOVERED = struct.Struct("<IHHQQQQQqQQQQQQQQQQIIIII")
+"""The fixed part of the slot. Its last five fields give the sizes of the parts that follow: the
+boundaries, the skips, the build, the membership and the configurations."""
 _PAIR = struct.Struct("<QQ")
 
 
 @frozen
 class Recovered:
     """What the journal found on disk at the start.
+
+    `term`, `voted_for` and `commit` are Raft's stored state. `first` and `last` are the indexes of
+    the log's first and last entry, and `last_time_ns` and `last_term` belong to the last.
 
     `snapshot_index` and `snapshot_term` describe the newest snapshot, and are 0 if there is none.
     `snapshot_build` is the build of the app that wrote it, and `snapshot_bytes` the length of its
@@ -108,8 +113,8 @@ def recovered_parts(slot: bytes, bytes_max: int) -> list[bytes]:
     if len(slot) <= bytes_max:
         return [slot]
     size = bytes_max - HEADER_BYTES
-    *first, last = (slot[at : at + size] for at in range(0, len(slot), size))
-    parts = [pack_text(RECOVERED, RECOVERED_PART, part) for part in first]
+    *leading, last = (slot[at : at + size] for at in range(0, len(slot), size))
+    parts = [pack_text(RECOVERED, RECOVERED_PART, piece) for piece in leading]
     return [*parts, pack_text(RECOVERED, RECOVERED_LAST, last)]
 
 
@@ -137,6 +142,8 @@ def unpack_recovered(slot: memoryview) -> Recovered:
         offset += length
     term, voted_for, commit, first, last, last_time_ns, last_term = fields[3:10]
     snapshot_index, snapshot_term, snapshot_bytes, origin_term, file_bytes = fields[10:15]
+    damage_index, damage_term, doubt_term, doubt_index = fields[15:19]
+    is_damaged = fields[2]  # This is the slot's tag.
     return Recovered(
         term,
         voted_for,
@@ -155,8 +162,6 @@ def unpack_recovered(slot: memoryview) -> Recovered:
         origin_term,
         file_bytes,
         tuple(configurations),
-        # Field 2 is the slot's tag, which is 1 if the log was damaged. The order of the other
-        # fields is that in `pack_recovered`.
-        (fields[15], fields[16]) if fields[2] else None,
-        (fields[17], fields[18]) if fields[17] else None,
+        damage=(damage_index, damage_term) if is_damaged else None,
+        doubt=(doubt_term, doubt_index) if doubt_term else None,
     )

@@ -53,7 +53,10 @@ class ReplayVerdict:
 
     def pack(self, bytes_max: int) -> bytes:
         """Return the slot, with as much of the message as fits."""
-        message = self.message.replace("\0", " ") + (self.advice and f"\0{self.advice}")
+        # A zero byte separates the message from the advice.
+        message = self.message.replace("\0", " ")
+        if self.advice:
+            message += f"\0{self.advice}"
         text = message.encode(errors="replace")[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
         return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)
 

@@ -54,13 +54,13 @@ def last_shared_index(one: bytes, other: bytes) -> int:
     They share entries if one was restored from the other, or both from a third. An id may be given
     as only its first bytes.
     """
-    first, second = restore_point(one), restore_point(other)
-    if first and other.startswith(first.origin):
-        return first.last_index
-    if second and one.startswith(second.origin):
-        return second.last_index
-    if first and second and first.origin == second.origin:
-        return min(first.last_index, second.last_index)
+    one_point, other_point = restore_point(one), restore_point(other)
+    if one_point and other.startswith(one_point.origin):
+        return one_point.last_index
+    if other_point and one.startswith(other_point.origin):
+        return other_point.last_index
+    if one_point and other_point and one_point.origin == other_point.origin:
+        return min(one_point.last_index, other_point.last_index)
     return 0
 
 

@@ -15,10 +15,14 @@ app's code. In the table, the numbers are byte offsets.
     trailer          0 u32 0                  4 u64 content bytes           12 u64 chunks
                     20 32s blake2b-256 of the content                       52 u32 crc32
 
-The crcs of the chunks and of the trailer are seeded with a crc of the header block. A chunk's crc
-also covers its number and lengths, and the trailer's the number of chunks. So a chunk is not valid
-at another position or in another file. (The seed omits the third string, the build's additional
-names, which leftfold's first release does not know.) The file ends with the trailer.
+The header has three strings. The first is the build's name as leftfold's first release knows it
+(build_names.py), and the second lists the cluster's members. The third, with all names of the
+build, is optional, and the first release does not read it.
+
+The crcs of the chunks and of the trailer start from a *seed*: a crc of the header block as the
+first release knows it, without the third string. A chunk's crc also covers its number and lengths,
+and the trailer's the number of chunks. So a chunk is not valid at another position or in another
+file. The file ends with the trailer.
 
 The content is the output of `Machine.snapshot()`, which is deterministic for a given index. Header
 and compression may differ.
@@ -70,8 +74,10 @@ _LENGTH = struct.Struct("<I")
 _STRINGS_BYTES_MAX = HEADER_BLOCK_BYTES - _FIXED.size - 2 * _LENGTH.size
 _CHUNK = struct.Struct("<III")
 _CHUNK_CRC = struct.Struct("<QII")
+"""What a chunk's crc covers before the zstd frame: the chunk's number and its two lengths."""
 _TRAILER = struct.Struct("<IQQ32sI")
 _TRAILER_CRC = slice(0, _TRAILER.size - _LENGTH.size)
+"""The bytes of the trailer that its crc covers."""
 _DIGEST_BYTES = 32
 _WINDOW_LOG_MAX = 20
 """zstd refuses a frame that needs a larger window (2**20 bytes); no valid chunk does."""
@@ -102,7 +108,8 @@ class SnapshotHeader:
 
     def encode(self) -> bytes:
         """Return the first block of the file."""
-        names = self.build.encode() if "\n" in self.build else b""
+        has_several_names = "\n" in self.build
+        names = self.build.encode() if has_several_names else b""
         return self._block(_LENGTH.pack(len(names)) + names)
 
     def _block(self, names: bytes = b"") -> bytes:
@@ -128,6 +135,7 @@ class SnapshotHeader:
         if len(head) + len(strings) + len(names) <= HEADER_BLOCK_BYTES:
             strings += names
         block = bytearray((head + strings).ljust(HEADER_BLOCK_BYTES, b"\0"))
+        # Fill in the crc, which follows the magic and was packed as 0 above.
         _LENGTH.pack_into(block, len(MAGIC), zlib.crc32(block[12:]))
         return bytes(block)
 
@@ -155,10 +163,12 @@ class SnapshotHeader:
             (length,) = _LENGTH.unpack_from(block, at)
             at += _LENGTH.size
             # The first string must leave room for the length of the second.
-            if at + length > HEADER_BLOCK_BYTES - (0 if strings else _LENGTH.size):
+            reserved_bytes = 0 if strings else _LENGTH.size
+            if at + length > HEADER_BLOCK_BYTES - reserved_bytes:
                 raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
             strings.append(block[at : at + length])
             at += length
+        first_release_name, membership = strings
         # The third string is optional. Without it, its length reads as 0: from the block's zeros,
         # or from the padding here if the block is full.
         (length,) = _LENGTH.unpack_from(block.ljust(at + _LENGTH.size, b"\0"), at)
@@ -166,10 +176,10 @@ class SnapshotHeader:
         if len(names) < length:
             raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
         try:
-            build = (names or strings[0]).decode()
+            build = (names or first_release_name).decode()
         except UnicodeDecodeError:
             raise CorruptSnapshot(path, _FIXED.size, "the build is not valid text") from None
-        return cls(cluster_id, replica_id, index, term, time_ns, build, strings[1], origin)
+        return cls(cluster_id, replica_id, index, term, time_ns, build, membership, origin)
 
     @property
     def seed(self) -> int:
@@ -195,13 +205,15 @@ class Trailer:
     digest: bytes
 
 
-def _chunk_crc(seed: int, number: int, packed: bytes, content_bytes: int) -> int:
-    return zlib.crc32(packed, zlib.crc32(_CHUNK_CRC.pack(number, len(packed), content_bytes), seed))
+def _chunk_crc(seed: int, number: int, compressed: bytes, content_bytes: int) -> int:
+    return zlib.crc32(
+        compressed, zlib.crc32(_CHUNK_CRC.pack(number, len(compressed), content_bytes), seed)
+    )
 
 
-def _chunk(seed: int, number: int, packed: bytes, content_bytes: int) -> bytes:
-    crc = _chunk_crc(seed, number, packed, content_bytes)
-    return _CHUNK.pack(len(packed), content_bytes, crc) + packed
+def _chunk(seed: int, number: int, compressed: bytes, content_bytes: int) -> bytes:
+    crc = _chunk_crc(seed, number, compressed, content_bytes)
+    return _CHUNK.pack(len(compressed), content_bytes, crc) + compressed
 
 
 def _trailer(seed: int, trailer: Trailer) -> bytes:
@@ -239,8 +251,8 @@ class Encoder:
         """Compress the next part of the content: 1 to CONTENT_BYTES_MAX bytes."""
         assert 0 < len(content) <= CONTENT_BYTES_MAX
         self._digest.update(content)
-        packed = self._compressor.compress(content, ZstdCompressor.FLUSH_FRAME)
-        encoded = _chunk(self._seed, self._chunks, packed, len(content))
+        compressed = self._compressor.compress(content, ZstdCompressor.FLUSH_FRAME)
+        encoded = _chunk(self._seed, self._chunks, compressed, len(content))
         self._chunks += 1
         self._content_bytes += len(content)
         return encoded
@@ -306,16 +318,19 @@ class _Reader:
         number = 0
         while True:
             start = self.offset
-            packed_bytes = _LENGTH.unpack(self.take(_LENGTH.size, "a chunk"))[0]
-            if not packed_bytes:
+            compressed_bytes = _LENGTH.unpack(self.take(_LENGTH.size, "a chunk"))[0]
+            if not compressed_bytes:  # A length of 0 begins the trailer.
                 return
             content_bytes, crc = struct.unpack("<II", self.take(8, "a chunk"))
-            if packed_bytes > COMPRESSED_BYTES_MAX or not 0 < content_bytes <= CONTENT_BYTES_MAX:
+            if (
+                compressed_bytes > COMPRESSED_BYTES_MAX
+                or not 0 < content_bytes <= CONTENT_BYTES_MAX
+            ):
                 raise CorruptSnapshot(self.path, start, "the chunk's length is invalid")
-            packed = self.take(packed_bytes, "a chunk")
-            if crc != _chunk_crc(seed, number, packed, content_bytes):
+            compressed = self.take(compressed_bytes, "a chunk")
+            if crc != _chunk_crc(seed, number, compressed, content_bytes):
                 raise CorruptSnapshot(self.path, start, "the checksum of the chunk does not match")
-            yield start, content_bytes, packed
+            yield start, content_bytes, compressed
             number += 1
 
     def trailer(self, seed: int) -> Trailer:
@@ -347,12 +362,14 @@ def _unreadable(path: Path, offset: int, error: OSError) -> OperatorError:
     )
 
 
-def _unpack(path: Path, offset: int, content_bytes: int, packed: bytes) -> bytes:
+def _decompress(path: Path, offset: int, content_bytes: int, compressed: bytes) -> bytes:
+    """Decompress the chunk at `offset`, which claims to hold `content_bytes` of content."""
     decompressor = ZstdDecompressor(
         options={DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
     )
     try:
-        content = decompressor.decompress(packed, content_bytes + 1)
+        # Allow one byte more than declared, so that a longer content is noticed.
+        content = decompressor.decompress(compressed, content_bytes + 1)
     except ZstdError as error:
         raise CorruptSnapshot(path, offset, f"zstd cannot decode the chunk: {error}") from None
     if len(content) != content_bytes or not decompressor.eof or decompressor.unused_data:
@@ -395,8 +412,8 @@ def contents(path: Path) -> Iterator[bytes]:
         seed = reader.header().seed
         digest = blake2b(digest_size=_DIGEST_BYTES)
         content_bytes = chunks = 0
-        for offset, size, packed in reader.frames(seed):
-            content = _unpack(path, offset, size, packed)
+        for offset, size, compressed in reader.frames(seed):
+            content = _decompress(path, offset, size, compressed)
             digest.update(content)
             content_bytes, chunks = content_bytes + size, chunks + 1
             yield content
@@ -440,6 +457,6 @@ def resealed(path: Path, owner: Owner, origin: int = 0) -> Iterator[bytes]:
         )
         yield header.encode()
         seed = header.seed
-        for number, (_, content_bytes, packed) in enumerate(reader.frames(original.seed)):
-            yield _chunk(seed, number, packed, content_bytes)
+        for number, (_, content_bytes, compressed) in enumerate(reader.frames(original.seed)):
+            yield _chunk(seed, number, compressed, content_bytes)
         yield _trailer(seed, reader.trailer(original.seed))

@@ -126,6 +126,7 @@ class ReceivedSnapshot:
     file_bytes: int = 0
     content_bytes: int = 0
     keep_from: int = 0
+    """The first log entry after the oldest snapshot that is kept; 0 if all entries are needed."""
     membership: bytes = b""
     reason: str = ""
 
@@ -153,9 +154,9 @@ def unpack_received(slot: memoryview) -> ReceivedSnapshot:
     """Read a RECEIVED slot."""
     fields = _RECEIVED.unpack_from(slot)
     index, term, time_ns, file_bytes, content_bytes, keep_from, membership_bytes = fields[3:]
-    middle = _RECEIVED.size + membership_bytes
-    membership = bytes(slot[_RECEIVED.size : middle])
-    reason = bytes(slot[middle:]).decode(errors="replace")
+    reason_at = _RECEIVED.size + membership_bytes
+    membership = bytes(slot[_RECEIVED.size : reason_at])
+    reason = bytes(slot[reason_at:]).decode(errors="replace")
     return ReceivedSnapshot(
         index, term, time_ns, file_bytes, content_bytes, keep_from, membership, reason
     )

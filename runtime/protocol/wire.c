@@ -1,5 +1,15 @@
 /* wire: checks clients' frames, and splits, refuses or summarizes whole batches of messages, so
- * that Python need not look at each one. wire.h has the formats and describes each function. */
+ * that Python need not look at each one. wire.h has the formats and describes each function.
+ *
+ * A *frame* is one message on a socket. A *slot* is the same message in a ring between two of the
+ * replica's processes, padded to a multiple of 8 bytes. A *run* is several adjacent slots. The
+ * functions are independent of each other:
+ *
+ *     wire_check          validates a client's frame
+ *     wire_fold           summarizes the entries that the journal is about to write
+ *     wire_split_ingress  sorts clients' requests into commands, queries and operators' requests
+ *     wire_refuse         makes a refusal for each request
+ *     wire_tally_frames   counts replies, for the tools that generate load */
 #include "wire.h"
 
 /* The size of the fixed part of each frame that a client may send. An `exact` frame has nothing
@@ -39,8 +49,10 @@ int wire_check(const uint8_t *frame, uint64_t available, uint32_t frame_bytes_ma
         return WIRE_BAD_LENGTH;
     if (available < fixed || type == WIRE_HELLO || type == WIRE_PING)
         return WIRE_FINE;
+    /* All other frames name a session, whose 16 bytes must not all be zero. */
     if ((wire_u64(frame + WIRE_SESSION_OFFSET) | wire_u64(frame + WIRE_SESSION_OFFSET + 8)) == 0)
         return WIRE_ZERO_SESSION;
+
     uint32_t key_bytes = 0;
     if (has_command_layout(type))
         key_bytes = wire_u16(frame + WIRE_KEY_LENGTH_AT);
@@ -48,33 +60,38 @@ int wire_check(const uint8_t *frame, uint64_t available, uint32_t frame_bytes_ma
         key_bytes = wire_u16(frame + WIRE_SUBSCRIBE_KEY_LENGTH_AT);
     if (type == WIRE_OPEN && length != fixed + key_bytes)
         return WIRE_BAD_LENGTH; /* Its key is the caller, and it has no body. */
-    return key_bytes > key_bytes_max || key_bytes > length - fixed ? WIRE_BAD_KEY : WIRE_FINE;
+    if (key_bytes > key_bytes_max || key_bytes > length - fixed)
+        return WIRE_BAD_KEY;
+    return WIRE_FINE;
 }
 
-int wire_fold(struct wire_fold *f)
+/* Note the run's first and last entry, and its last HARD_STATE (Raft's term, vote and commit
+ * index). Return 1, or 0 for any unusual run, which the caller must then read itself. */
+int wire_fold(struct wire_fold *fold)
 {
-    f->first = f->hard_states = 0;
-    for (uint64_t at = 0, size; at < f->run_bytes; at += size) {
-        const uint8_t *slot = f->run + at;
-        size = wire_slot_bytes(slot, f->run_bytes - at);
+    fold->first = fold->hard_states = 0;
+    for (uint64_t at = 0, size; at < fold->run_bytes; at += size) {
+        const uint8_t *slot = fold->run + at;
+        size = wire_slot_bytes(slot, fold->run_bytes - at);
         if (size == 0)
             return 0;
         uint16_t kind = wire_type(slot);
         if (kind == WIRE_ENTRY && wire_length(slot) >= WIRE_ENTRY_BYTES) {
             uint64_t index = wire_u64(slot + WIRE_ENTRY_INDEX_AT);
             uint16_t entry_kind = wire_u16(slot + WIRE_ENTRY_KIND_AT);
-            if (index != f->last + 1 || wire_u64(slot + WIRE_ENTRY_TERM_AT) != f->last_term ||
-                entry_kind == ENTRY_SKIP || entry_kind == ENTRY_CONFIGURATION)
+            int continues_term = index == fold->last + 1 && wire_u64(slot + WIRE_ENTRY_TERM_AT) == fold->last_term;
+            int journal_reads_body = entry_kind == ENTRY_SKIP || entry_kind == ENTRY_CONFIGURATION;
+            if (!continues_term || journal_reads_body)
                 return 0;
-            f->last = index;
-            f->last_time_ns = (int64_t)wire_u64(slot + WIRE_ENTRY_TIME_AT);
-            if (!f->first)
-                f->first = index;
+            fold->last = index;
+            fold->last_time_ns = (int64_t)wire_u64(slot + WIRE_ENTRY_TIME_AT);
+            if (!fold->first)
+                fold->first = index;
         } else if (kind == WIRE_HARD_STATE && size == WIRE_HARD_STATE_BYTES) {
-            f->term = wire_u64(slot + WIRE_HARD_STATE_TERM_AT);
-            f->voted_for = wire_u64(slot + WIRE_HARD_STATE_VOTE_AT);
-            f->commit = wire_u64(slot + WIRE_HARD_STATE_COMMIT_AT);
-            f->hard_states++;
+            fold->term = wire_u64(slot + WIRE_HARD_STATE_TERM_AT);
+            fold->voted_for = wire_u64(slot + WIRE_HARD_STATE_VOTE_AT);
+            fold->commit = wire_u64(slot + WIRE_HARD_STATE_COMMIT_AT);
+            fold->hard_states++;
         } else {
             return 0;
         }
@@ -82,40 +99,42 @@ int wire_fold(struct wire_fold *f)
     return 1;
 }
 
-void wire_split_begin(struct wire_split *s)
+void wire_split_begin(struct wire_split *split)
 {
-    s->consumed_bytes = s->body_bytes = s->body_count = 0;
-    s->queries_bytes = s->queries_count = s->controls_bytes = s->drain = 0;
+    split->consumed_bytes = split->body_bytes = split->body_count = 0;
+    split->queries_bytes = split->queries_count = split->controls_bytes = split->drain = 0;
 }
 
-int wire_split_slot(struct wire_split *s, const uint8_t *slot, uint64_t size)
+/* Copy a slot into the buffer for its type. Return 1 if it is dealt with, 0 if that buffer is full,
+ * or -1 for a type that no client sends. */
+int wire_split_slot(struct wire_split *split, const uint8_t *slot, uint64_t size)
 {
     switch (wire_type(slot)) {
     case WIRE_OPEN:
     case WIRE_COMMAND:
     case WIRE_CLOSE:
-        if (size > s->body_bytes_max - s->body_bytes || s->body_count == s->body_count_max)
+        if (size > split->body_bytes_max - split->body_bytes || split->body_count == split->body_count_max)
             return 0;
-        memcpy(s->body + s->body_bytes, slot, size);
-        s->body_bytes += size;
-        s->body_count++;
+        memcpy(split->body + split->body_bytes, slot, size);
+        split->body_bytes += size;
+        split->body_count++;
         return 1;
     case WIRE_QUERY:
     case WIRE_SUBSCRIBE:
-        if (size > s->queries_bytes_max - s->queries_bytes)
+        if (size > split->queries_bytes_max - split->queries_bytes)
             return 0;
-        memcpy(s->queries + s->queries_bytes, slot, size);
-        s->queries_bytes += size;
-        s->queries_count++;
+        memcpy(split->queries + split->queries_bytes, slot, size);
+        split->queries_bytes += size;
+        split->queries_count++;
         return 1;
     case WIRE_CONTROL:
-        if (size > s->controls_bytes_max - s->controls_bytes)
+        if (size > split->controls_bytes_max - split->controls_bytes)
             return 0;
-        memcpy(s->controls + s->controls_bytes, slot, size);
-        s->controls_bytes += size;
+        memcpy(split->controls + split->controls_bytes, slot, size);
+        split->controls_bytes += size;
         return 1;
-    case WIRE_DRAIN:
-        s->drain = 1;
+    case WIRE_DRAIN: /* The replica is stopping, and this slot follows the last request. */
+        split->drain = 1;
         return 1;
     case WIRE_RECALL: /* No request is queued, so there is nothing to withdraw. */
     case WIRE_PADDING:
@@ -125,16 +144,17 @@ int wire_split_slot(struct wire_split *s, const uint8_t *slot, uint64_t size)
     }
 }
 
-int wire_split_ingress(struct wire_split *s)
+/* Split the run, up to a slot that does not fit or a DRAIN. Return 0, or -1 if it is malformed. */
+int wire_split_ingress(struct wire_split *split)
 {
-    wire_split_begin(s);
-    while (s->consumed_bytes < s->run_bytes && !s->drain) {
-        const uint8_t *slot = s->run + s->consumed_bytes;
-        uint64_t size = wire_slot_bytes(slot, s->run_bytes - s->consumed_bytes);
-        int taken = size ? wire_split_slot(s, slot, size) : -1;
+    wire_split_begin(split);
+    while (split->consumed_bytes < split->run_bytes && !split->drain) {
+        const uint8_t *slot = split->run + split->consumed_bytes;
+        uint64_t size = wire_slot_bytes(slot, split->run_bytes - split->consumed_bytes);
+        int taken = size ? wire_split_slot(split, slot, size) : -1;
         if (taken != 1)
             return taken;
-        s->consumed_bytes += size;
+        split->consumed_bytes += size;
     }
     return 0;
 }
@@ -144,41 +164,47 @@ static int can_be_refused(uint16_t type)
     return (type >= WIRE_OPEN && type <= WIRE_SUBSCRIBE) || type == WIRE_CONTROL;
 }
 
-int wire_refuse(struct wire_refusal *r)
+/* Write a REFUSED slot for each request of the run, until the output is full. All of them have the
+ * same reason and text, and so the same length. Return 0, or -1 if the run is malformed. */
+int wire_refuse(struct wire_refusal *refusal)
 {
-    uint32_t length = WIRE_REFUSED_BYTES + (uint32_t)(r->text_bytes > 1024 ? 1024 : r->text_bytes);
+    enum { TEXT_BYTES_MAX = 1024 };
+    uint64_t text_bytes = refusal->text_bytes > TEXT_BYTES_MAX ? TEXT_BYTES_MAX : refusal->text_bytes;
+    uint32_t length = WIRE_REFUSED_BYTES + (uint32_t)text_bytes;
     uint64_t padded = wire_padded(length);
-    r->consumed_bytes = r->refused_bytes = r->refused_count = 0;
-    while (r->consumed_bytes < r->run_bytes) {
-        const uint8_t *slot = r->run + r->consumed_bytes;
-        uint64_t size = wire_slot_bytes(slot, r->run_bytes - r->consumed_bytes);
+    refusal->consumed_bytes = refusal->refused_bytes = refusal->refused_count = 0;
+    while (refusal->consumed_bytes < refusal->run_bytes) {
+        const uint8_t *slot = refusal->run + refusal->consumed_bytes;
+        uint64_t size = wire_slot_bytes(slot, refusal->run_bytes - refusal->consumed_bytes);
         if (size == 0)
             return -1;
         uint16_t type = wire_type(slot);
         if (can_be_refused(type)) {
-            if (padded > r->refused_bytes_max - r->refused_bytes)
+            if (padded > refusal->refused_bytes_max - refusal->refused_bytes)
                 return 0;
             if (size < WIRE_REFUSED_BYTES)
                 return -1;
-            uint8_t *to = r->refused + r->refused_bytes;
-            memset(to + padded - 8, 0, 8);
-            wire_header(to, length, WIRE_REFUSED,
-                        (uint16_t)(r->reason & 0xff) | (uint16_t)(type << 8));
+            uint8_t *to = refusal->refused + refusal->refused_bytes;
+            memset(to + padded - 8, 0, 8); /* This zeroes the padding; the rest is overwritten. */
+            uint16_t tag = (uint16_t)(refusal->reason & 0xff) | (uint16_t)(type << 8);
+            wire_header(to, length, WIRE_REFUSED, tag);
             /* The session id and the request number are 24 bytes together. */
             memcpy(to + WIRE_SESSION_OFFSET, slot + WIRE_SESSION_OFFSET, 24);
-            if (r->text_bytes)
-                memcpy(to + WIRE_REFUSED_BYTES, r->text, length - WIRE_REFUSED_BYTES);
-            r->refused_bytes += padded;
-            r->refused_count++;
+            if (refusal->text_bytes)
+                memcpy(to + WIRE_REFUSED_BYTES, refusal->text, length - WIRE_REFUSED_BYTES);
+            refusal->refused_bytes += padded;
+            refusal->refused_count++;
         } else if (type != WIRE_PADDING && type != WIRE_RECALL) {
             return -1;
         }
-        r->consumed_bytes += size;
+        refusal->consumed_bytes += size;
     }
     return 0;
 }
 
-int64_t wire_tally_frames(struct wire_tally *t, const uint8_t *frames, uint64_t bytes)
+/* Count the complete frames, and note each session's highest answered request. Return the bytes of
+ * those frames, or -1 if a length is impossible. */
+int64_t wire_tally_frames(struct wire_tally *tally, const uint8_t *frames, uint64_t bytes)
 {
     uint64_t at = 0;
     while (bytes - at >= WIRE_HEADER_BYTES) {
@@ -193,14 +219,15 @@ int64_t wire_tally_frames(struct wire_tally *t, const uint8_t *frames, uint64_t 
             /* The second half of the session id serves as the index into `highest`. */
             uint64_t index = wire_u64(frame + WIRE_SESSION_OFFSET + 8);
             uint64_t request = wire_u64(frame + WIRE_REQUEST_OFFSET);
-            if (index < t->sessions && request > t->highest[index])
-                t->highest[index] = request;
-            t->replies++;
-            t->failures += wire_u16(frame + WIRE_STATUS_AT) != 0;
+            if (index < tally->sessions && request > tally->highest[index])
+                tally->highest[index] = request;
+            tally->replies++;
+            if (wire_u16(frame + WIRE_STATUS_AT) != 0)
+                tally->failures++;
         } else if (type == WIRE_REFUSED) {
-            t->refused++;
+            tally->refused++;
         } else {
-            t->others++;
+            tally->others++;
         }
         at += length;
     }

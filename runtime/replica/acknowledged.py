@@ -66,12 +66,15 @@ class Acknowledged:
         does not have the entry."""
         if not self.word or self.reaches(last + 1):
             return 0
-        return last - ((last - (self.word >> 32)) & _LOW)
+        distance = (last - (self.word >> 32)) & _LOW
+        return last - distance
 
     def reaches(self, index: int) -> bool:
         """Return whether the word is for this entry or a later one."""
-        # The word has only 32 bits of the index, so compare modulo 2**32.
-        return self.word != 0 and ((self.word >> 32) - index) & _LOW <= _LOW // 2
+        # The word has only 32 bits of the index, so subtract modulo 2**32. A result in the upper
+        # half of that range stands for a negative one.
+        entries_ahead = ((self.word >> 32) - index) & _LOW
+        return self.word != 0 and entries_ahead <= _LOW // 2
 
 
 def create(directory: Path) -> None:
@@ -100,7 +103,9 @@ class IdleSync:
 
     directory: Path
     _seen: int = field(default=0, init=False)
+    """The word at the last reading."""
     _synced: int = field(default=0, init=False)
+    """The word at the last sync, or 0 before the first."""
     _next_s: float = field(default=0.0, init=False)
     _thread: threading.Thread | None = field(default=None, init=False)
 
@@ -109,15 +114,17 @@ class IdleSync:
         if now_s < self._next_s or (self._thread is not None and self._thread.is_alive()):
             return
         self._next_s = now_s + IDLE_S / 2
-        before, self._seen = self._seen, Acknowledged.read(self.directory).word
-        if before == self._seen != self._synced:
-            self._thread = threading.Thread(
-                target=self._sync, args=(not self._synced,), daemon=True
-            )
+        word = Acknowledged.read(self.directory).word
+        is_idle = word == self._seen
+        self._seen = word
+        if is_idle and word != self._synced:
+            is_first_sync = not self._synced
+            self._thread = threading.Thread(target=self._sync, args=(is_first_sync,), daemon=True)
             self._synced = self._seen
             self._thread.start()
 
     def _sync(self, sync_name: bool) -> None:
+        """Sync the file. With `sync_name`, also sync its directory, since the file may be new."""
         with contextlib.suppress(OSError):  # Ignore errors: the journal reports a failing disk.
             with (self.directory / NAME).open("rb") as file:
                 os.fdatasync(file.fileno())

@@ -3,6 +3,9 @@ toward them.
 
 A limit may be at any level: a container sees its own at the top, and systemd sets it on a service or
 on a slice above that.
+
+`membership` is always the text of /proc/PID/cgroup, and `cgroups` the directory at which the groups
+are mounted.
 """
 
 import contextlib
@@ -27,6 +30,7 @@ def _levels(controller: str, membership: str, cgroups: Path) -> Iterator[Path]:
     """Yield the directories of a process's groups and of their parents, of which some may not
     exist."""
     for line in membership.splitlines():
+        # Version 1 has a line and a directory for each controller. Version 2 names no controllers.
         _, controllers, path = line.split(":", 2)
         if controllers and controller not in controllers.split(","):
             continue
@@ -50,6 +54,7 @@ def held_bytes(group: Path) -> int:
     """Return the memory of a group and its subgroups, without the cached files that the kernel can
     drop."""
     figures = figures_in(group / "memory.stat")
+    # The first pair of names is that of version 1, and the second that of version 2.
     names = ("total_rss", "total_shmem") if "total_rss" in figures else ("anon", "shmem")
     return sum(figures.get(name, 0) for name in names)
 

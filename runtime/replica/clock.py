@@ -49,7 +49,8 @@ class WallTime:
 
 @define
 class LogTime:
-    """The leader's log time within one term."""
+    """The leader's log time within one term. It was `base_log_ns` when the monotonic clock read
+    `base_monotonic_ns`, and has advanced at a constant speed since."""
 
     base_log_ns: int
     base_monotonic_ns: int
@@ -86,6 +87,7 @@ class LogTime:
             self.base_log_ns, self.base_monotonic_ns, self.halvings = log_ns - ahead_ns, now_ns, 0
             return
         # Slow down once log time is NEAR_NS ahead, and stay slow until it is not ahead at all.
-        halvings = int(ahead_ns > (0 if self.halvings else NEAR_NS))
+        tolerated_ns = 0 if self.halvings else NEAR_NS
+        halvings = 1 if ahead_ns > tolerated_ns else 0
         if halvings != self.halvings:
             self.base_log_ns, self.base_monotonic_ns, self.halvings = log_ns, now_ns, halvings

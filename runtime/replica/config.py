@@ -8,6 +8,10 @@ and *logic* is the process that applies the entries.
 The limits are checked against each other. They may differ between starts and between replicas.
 Limits that affect the replicated state (windows, retention, timers) must not, and are in
 actors/limits.py.
+
+`TransportLimits` sizes the rings and what they carry. `GatewayLimits` is for connections with
+clients, and `PeerLimits` for *links*, the connections with other replicas. `ReplicaConfig` has the
+options of one start, most of which come from `leftfold run`, whose help describes them.
 """
 
 import json
@@ -82,22 +86,26 @@ class TransportLimits:
     restore_bytes: int = 4 * MIB
     connections_max: int = 10_240
     sessions_routed_max: int = 262_144
+    """The most sessions for which the gateway remembers which connection they use."""
     connection_output_bytes_max: int = 4 * MIB
     segment_bytes: int = 64 * MIB
+    """The size of one file of the log."""
     queries_waiting_bytes_max: int = 1 * MIB + FRAME_BYTES_MAX
 
     def __attrs_post_init__(self) -> None:
-        entry = self.entry_bytes_max + ENTRY_OVERHEAD_BYTES
+        # A *slot* is one message in a ring. Each ring is listed with the size of its largest slot.
+        entry_slot_bytes = self.entry_bytes_max + ENTRY_OVERHEAD_BYTES
+        raft_slot_bytes = entry_slot_bytes + MESSAGE_BYTES
         for ring, slot_bytes in (
             ("ingress", self.frame_bytes_max),
             ("egress", self.frame_bytes_max),
-            ("persist", entry),
-            ("apply", entry),
-            ("read", entry),
-            ("receive", entry + MESSAGE_BYTES),
-            ("send", entry + MESSAGE_BYTES),
-            ("bulk_receive", entry + MESSAGE_BYTES),
-            ("bulk_send", entry + MESSAGE_BYTES),
+            ("persist", entry_slot_bytes),
+            ("apply", entry_slot_bytes),
+            ("read", entry_slot_bytes),
+            ("receive", raft_slot_bytes),
+            ("send", raft_slot_bytes),
+            ("bulk_receive", raft_slot_bytes),
+            ("bulk_send", raft_slot_bytes),
         ):
             capacity: int = getattr(self, f"{ring}_bytes")
             assert capacity & (capacity - 1) == 0, f"{ring}_bytes must be a power of two"
@@ -181,7 +189,9 @@ class PeerLimits:
     silent_ns: int = 2_000 * NS_PER_MS
     """A link on which nothing has arrived for this long is closed."""
     linger_ns: int = 500 * NS_PER_MS
+    """The longest time that a link may take to close."""
     retry_first_ns: int = 50 * NS_PER_MS
+    """The pause before dialing again. It doubles with each attempt, up to `retry_max_ns`."""
     retry_max_ns: int = 250 * NS_PER_MS
     call_back_ns: int = 1_000 * NS_PER_MS
     """The longest pause before this replica dials a peer that should have dialed it."""
@@ -213,9 +223,11 @@ class ReplicaConfig:
     placement: str = ""
     """A profile of placement.py. If empty, the number of cores decides."""
     handler_budget_ms: int = 1_000
+    """The supervisor reports the stack of a handler that runs for longer than this."""
     follower_logs: bool = False
     """Whether handlers log and trace on a follower too."""
     query_budget_ms: int = 5_000
+    """A query that runs for longer than this is interrupted."""
     slow_ms: int = 100
     """The threshold of the slow log; 0 turns it off."""
     hung_ms: int = 90_000
@@ -225,10 +237,15 @@ class ReplicaConfig:
     """A gateway that uses this much CPU time without serving is killed. A turn of its loop takes
     milliseconds, even under load."""
     drain_s: float = 10.0
+    """How long a stop waits for the commands that were already accepted."""
     skip: tuple[tuple[int, int], ...] = ()
     """The commands to leave out, each as (index of its entry, ordinal within the entry)."""
     retry_parked: bool = False
+    """Whether to start although the replica is *parked*: stopped, because a command has crashed
+    logic at every start."""
     accept_build: bool = False
+    """Whether this code may replay entries that other code has written, whose sources the log
+    lacks (runtime/logic/build_check.py)."""
     accept_difference: int = 0
     """The entry at which the replay may differ from what was acknowledged, or 0."""
     idle_digest_ms: int = 2_000
@@ -239,6 +256,7 @@ class ReplicaConfig:
     """See SNAPSHOT_REPLAY_S. With 0, only the size of the log makes a snapshot due."""
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0
+    """How long a stop waits for its last snapshot."""
     forget_after_s: int | None = None
     """The period within which deleted data must be gone. 0 sets no period, and None keeps the one
     that the log records."""

@@ -81,4 +81,5 @@ def host_of(address: str) -> str:
     """Return the host of host, host:port or [host]:port."""
     if address.startswith("["):
         return address[1:].partition("]")[0]
+    # Several colons without brackets are an IPv6 address without a port.
     return address.partition(":")[0] if address.count(":") == 1 else address

@@ -7,7 +7,8 @@ replica's, nothing is written there.
 
 If the identity is missing but a journal is there, the replica does not start: with a new identity,
 its votes and its log would count as another replica's. It does not start either if the journal is
-missing, unless it never had one; the file `begun` records that it had.
+missing, unless it never had one. Two marker files tell these cases apart: `fresh` is written before
+the identity, and `begun` replaces it once the journal exists.
 
 The supervisor locks the directory, and its four children inherit the lock. So no second replica can
 start in the directory as long as one of the five processes is alive.
@@ -224,9 +225,10 @@ def replace_identity(directory: Path, identity: Identity) -> None:
 def refuse_lost_journal(directory: Path, segments: int) -> None:
     """Raise LostJournal if the replica had a journal and now has none, since it may have voted.
     `segments` is the number of the journal's files."""
-    if not segments and (
-        (directory / BEGUN_NAME).exists() or not (directory / FRESH_NAME).exists()
-    ):
+    if segments:
+        return
+    had_journal = (directory / BEGUN_NAME).exists() or not (directory / FRESH_NAME).exists()
+    if had_journal:
         raise LostJournal(
             f"{directory} no longer has a journal: the replica's term and vote are lost, and with "
             "them whatever it acknowledged. Put the journal back, or remove this replica from "
@@ -249,6 +251,7 @@ def mark_begun(directory: Path) -> None:
 
 
 def _load(directory: Path) -> Identity | None:
+    """Return the directory's identity, or None if it has no such file."""
     path = directory / IDENTITY_NAME
     try:
         text = path.read_bytes()
@@ -270,6 +273,8 @@ def _load(directory: Path) -> Identity | None:
 
 
 def _refuse_other_content(directory: Path) -> None:
+    """Raise NotAReplica if a directory without an identity holds more than an interrupted first
+    start can have left there."""
     ours = {LOCK_NAME, FRESH_NAME}
     names = sorted(path.name for path in contents_of(directory))
     if "journal" in names:

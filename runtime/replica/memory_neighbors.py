@@ -23,7 +23,9 @@ from .out_of_memory import is_expendable
 
 PROC = Path("/proc")
 HELD_BY_MACHINE = ("AnonPages:", "Shmem:", "SUnreclaim:", "PageTables:", "KernelStack:")
+"""The lines of /proc/meminfo that count memory which the kernel cannot simply drop."""
 MEASURE_NS, COPY_CHECK_NS = 100_000_000, 1_000_000_000
+"""The time between measurements: normally, and while a copy of the state may exist."""
 NOISE_BYTES = 2 * MIB
 """A rise up to this size is ignored, since explaining it would take a look at every process."""
 COPY_BYTES_MIN = 96 * MIB
@@ -38,8 +40,11 @@ class Neighbors:
     group: Path | None
     """The directory of the cgroup that has the limit, or None for the machine."""
     _bytes: int = field(default=0, init=False)
+    """The neighbors' memory, as last believed."""
     _next_ns: int = field(default=0, init=False)
+    """When to measure again."""
     _has_seen_copy: bool = field(default=False, init=False)
+    """Whether the last measurement has found a process with a copy of the state."""
 
     def measure(self, now_ns: int, own_bytes: int) -> int:
         """Return how many bytes the neighbors take, if the replica takes `own_bytes`."""
@@ -47,14 +52,15 @@ class Neighbors:
             return self._bytes
         self._next_ns = now_ns + MEASURE_NS
         found_bytes = max(0, self._total_bytes() - own_bytes)
-        had_seen_copy, self._has_seen_copy = self._has_seen_copy, False
+        saw_copy_last_time = self._has_seen_copy
+        self._has_seen_copy = False
         # A fall is believed at once. A rise is believed only if no copy of the state explains it.
         if found_bytes <= self._bytes + NOISE_BYTES:
             self._bytes = min(self._bytes, found_bytes)
             return self._bytes
         self._has_seen_copy = any(map(_holds_copy, self._processes()))
         # A process that has just exited may not have returned its memory yet.
-        if self._has_seen_copy or had_seen_copy:
+        if self._has_seen_copy or saw_copy_last_time:
             self._next_ns = now_ns + COPY_CHECK_NS
         else:
             self._bytes = found_bytes

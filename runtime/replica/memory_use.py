@@ -11,7 +11,11 @@ Several limits can apply, each to a figure of its own, and the one with the leas
     ulimit -v                                               logic's address space
 
 If the limit of the machine or the cgroup is small, the other processes under it count as well
-(memory_neighbors.py). Forks never do: a snapshot or a backup must not get commands refused.
+(memory_neighbors.py). The forks that hold a copy of the state never count: a snapshot or a backup
+must not get commands refused.
+
+`MemoryGauge.refresh` reads the limits and the smaller processes, which change slowly. `read` adds
+logic's current size.
 """
 
 import contextlib
@@ -60,6 +64,15 @@ class Sizes(NamedTuple):
     address_space: int
 
 
+class _SharedLimit(NamedTuple):
+    """A limit that the replica shares with other processes."""
+
+    limit_bytes: int
+    source: str
+    neighbors: Neighbors
+    """The gauge of those other processes."""
+
+
 def sizes_of(pid: int | str) -> Sizes:
     """Read a process's memory sizes. Raises OSError if the process is gone."""
     with open(f"/proc/{pid}/statm", "rb", buffering=0) as file:
@@ -104,9 +117,8 @@ class MemoryGauge:
     _refreshes: int = field(default=0, init=False)
     _resident_limit: tuple[int, str] = field(default=(0, ""), init=False)
     """The lowest limit on resident memory, and what sets it."""
-    _shared_limit: tuple[int, str, Neighbors] | None = field(default=None, init=False)
-    """The limit of the machine or the cgroup, what sets it, and a gauge of the other processes
-    under it. It is None unless that limit is small."""
+    _shared_limit: _SharedLimit | None = field(default=None, init=False)
+    """The limit of the machine or the cgroup. It is None unless that limit is small."""
     _rlimits: tuple[int, int] = field(default=(-1, -1), init=False)
     """Logic's limits on its data and its address space; negative for no limit."""
 
@@ -114,51 +126,61 @@ class MemoryGauge:
         """Read what changes slowly: the limits, which an operator may raise at any time, and the
         other processes. `logic` is that process's id. Raises OSError if it is gone."""
         self._read_limits()
-        self._rlimits = (
-            resource.prlimit(logic, resource.RLIMIT_DATA)[0],
-            resource.prlimit(logic, resource.RLIMIT_AS)[0],
-        )
-        supervisor, others = os.getppid(), {str(os.getpid())}
+        data_limit, _ = resource.prlimit(logic, resource.RLIMIT_DATA)
+        address_space_limit, _ = resource.prlimit(logic, resource.RLIMIT_AS)
+        self._rlimits = data_limit, address_space_limit
+
+        # Collect the ids of the replica's processes, apart from logic.
+        supervisor = os.getppid()
+        pids = {str(os.getpid()), str(supervisor)}
         with contextlib.suppress(OSError):
-            others |= {*Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split()}
-        others = (others | {str(supervisor)}) - {str(logic)}
-        is_small = self._resident_limit[0] < SMALL_LIMIT_BYTES
-        if not self._refreshes % (SHARING_REFRESHES if is_small else ROOMY_SHARING_REFRESHES):
-            self._shared_bytes = _total(shared_bytes_of, others)
+            pids.update(Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split())
+        pids.discard(str(logic))
+
+        resident_limit_bytes, _ = self._resident_limit
+        is_small = resident_limit_bytes < SMALL_LIMIT_BYTES
+        sharing_period = SHARING_REFRESHES if is_small else ROOMY_SHARING_REFRESHES
+        if self._refreshes % sharing_period == 0:
+            self._shared_bytes = _total(shared_bytes_of, pids)
         self._refreshes += 1
-        resident = _total(lambda pid: sizes_of(pid).resident, others)
+        resident = _total(lambda pid: sizes_of(pid).resident, pids)
         self._others_bytes = self.ring_bytes + max(0, resident - self._shared_bytes)
 
     def _read_limits(self) -> None:
-        found: list[tuple[int, Path | None]] = [*memory_limits(own_membership(), CGROUPS)]
+        """Update `_resident_limit` and `_shared_limit`."""
+        # Each limit comes with the directory of its cgroup, or with None for the machine.
+        limits: list[tuple[int, Path | None]] = [*memory_limits(own_membership(), CGROUPS)]
         if not self.configured_bytes:
-            found.append((os.sysconf("SC_PHYS_PAGES") * mmap.PAGESIZE, None))
-        limit, group = min(found, key=lambda each: each[0], default=(sys.maxsize, None))
+            limits.append((os.sysconf("SC_PHYS_PAGES") * mmap.PAGESIZE, None))
+        limit, group = min(limits, key=lambda pair: pair[0], default=(sys.maxsize, None))
         source = "the machine's memory" if group is None else "the cgroup's limit"
         configured = self.configured_bytes or sys.maxsize, "--memory-max-gib"
         self._resident_limit = min((limit, source), configured)
         if limit >= SMALL_LIMIT_BYTES:
             self._shared_limit = None
-        elif self._shared_limit and self._shared_limit[2].group == group:
-            self._shared_limit = limit, source, self._shared_limit[2]
+        elif self._shared_limit and self._shared_limit.neighbors.group == group:
+            # Keep the gauge, since it remembers its earlier measurements.
+            self._shared_limit = _SharedLimit(limit, source, self._shared_limit.neighbors)
         else:
-            self._shared_limit = limit, source, Neighbors(group)
+            self._shared_limit = _SharedLimit(limit, source, Neighbors(group))
 
     def read(self, logic: int) -> Usage:
         """Return the usage under the limit with the least room. Call `refresh` first. Raises
         OSError if logic is gone."""
         resident, data, address_space = sizes_of(logic)
-        own = resident + self._others_bytes
+        replica_bytes = resident + self._others_bytes
+        data_limit, address_space_limit = self._rlimits
         usages = [
-            Usage(own, resident, *self._resident_limit),
-            Usage(data, resident, self._rlimits[0], "ulimit -d"),
-            Usage(address_space, resident, self._rlimits[1], "ulimit -v"),
+            Usage(replica_bytes, resident, *self._resident_limit),
+            Usage(data, resident, data_limit, "ulimit -d"),
+            Usage(address_space, resident, address_space_limit, "ulimit -v"),
         ]
         if self._shared_limit:
             limit, source, neighbors = self._shared_limit
-            if (theirs := neighbors.measure(time.monotonic_ns(), own)) >= MIB:
-                source += f", including {theirs // MIB:,} MiB of other processes"
-                usages.append(Usage(own + theirs, resident, limit, source))
+            neighbor_bytes = neighbors.measure(time.monotonic_ns(), replica_bytes)
+            if neighbor_bytes >= MIB:
+                source += f", including {neighbor_bytes // MIB:,} MiB of other processes"
+                usages.append(Usage(replica_bytes + neighbor_bytes, resident, limit, source))
         limited = (usage for usage in usages if usage.limit_bytes > 0)
         return min(limited, key=lambda usage: usage.limit_bytes - usage.used_bytes)
 

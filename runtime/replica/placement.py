@@ -15,52 +15,11 @@ There are three profiles:
     dedicated   Each process has its own core and spins for a long time. This gives the lowest latency, on
                 machines with many cores.
 
-The processes handle a single command one after another, so a second core does not make it faster,
-and waking a sleeping core takes longer than processing the command. Under load the processes work
-in parallel and need the cores. `Placement` reads the replica's metrics, and tells the two cases
-apart by the size of the batches.
-
-A replica that listens only on loopback has its clients on the same cores, and a command costs its
-client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
-rest to the clients. Otherwise gateway and clients would take turns on one core while the other one
-idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then,
-briefly and only after a reply. Without that spin, a lone command takes up to a fifth longer.
-Spinning while the command is being synced to disk gains nothing. The processes also stay together
-with large batches, if most of their time goes to sockets. And while logic keeps a core busy, the
-other three leave that core, or they would take a tenth of its time.
-
-Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
-that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
-four would crowd one core, fall behind, spread out, catch up and crowd it again. A steady load can
-also be close to one of the thresholds, so each return that does not last delays the next (`Backoff`).
-
-A replica chooses its core without knowing what else runs there, such as another replica with the same
-id. So logic may use every core while it runs, or waits to run, nearly all the time. It rarely sleeps
-then, so sharing a core would save few wake-ups, and the kernel can move it to one that is free.
-
-With `shared`, no process spins if the other replicas run on the same machine: there twelve
-processes keep two cores awake, and spinning would take time from the others. Without spinning, a
-single command takes 0.84 times as long there, and its p99 is half. With `spread` they spin only
-briefly then. The same holds for both profiles under a CPU quota, which spinning would use up.
-
-Replicas on one machine divide the cores by role while they run a job and little else. Each batch of
-the job is replicated, and applied by the leader, before the next one is proposed. These steps cannot
-overlap, so they share the first core. The followers' logic, for which no batch waits, gets the other
-cores. If the job makes it fall behind there, it may use all of them.
-
-While such a follower's logic works off any other backlog, its gateway, consensus and journal leave
-that core. Otherwise each commit would wait for the scheduler's next tick.
-
-All four processes get the shortest time slices. With the default ones, another CPU-bound program
-keeps its core until the scheduler's next tick, and each process that a command passes has to wait
-for that. Next to a program that uses both cores fully, the median of one command is 0.2 ms with
-short slices and 3.9 ms without.
-
 Placement affects speed only. If the kernel refuses to move a process, it stays where it is.
 
 Only `shared` moves processes while they run. Each poll with traffic takes four steps:
 
-    1  Measure what was handled since the last poll (`_traffic`), and the use of the cores.
+    1  Measure what was handled since the last poll (`_measure_traffic`), and the use of the cores.
     2  Choose the `Arrangement` that suits the recent polls (`_arrangement_for`).
     3  Put off a return to the shared core, if the last return did not last (`Backoff`).
     4  Turn the arrangement into cores for each process (`_cores_in`), and move the processes.
@@ -68,6 +27,52 @@ Only `shared` moves processes while they run. Each poll with traffic takes four 
 A *local* replica is one that is alone and listens only on loopback. Logic is *loaded* from
 LOADED_SHARE of a core, *busy* from BUSY_SHARE, and *saturated* if it reaches BUSY_SHARE when its
 waits for a core count too.
+
+The rest of this text gives the rules, and the reasons for them.
+
+Small and large batches. The processes handle a single command one after another, so a second core
+does not make it faster, and waking a sleeping core takes longer than processing the command. Under
+load the processes work in parallel and need the cores. `Placement` reads the replica's metrics, and
+tells the two cases apart by the size of the batches. A steady load can be close to a threshold, so
+each return to the shared core that does not last delays the next.
+
+A local replica has its clients on the same cores, and a command costs its client as much as the
+gateway. So `shared` has further rules for it:
+
+- The gateway joins the other three on their core, and leaves the rest to the clients. Otherwise
+  gateway and clients would take turns on one core while the other one idles. With this rule, 50
+  clients get 1.4 to 1.6 times as many answers.
+- The processes also stay together with large batches, if most of their time goes to sockets.
+- While logic is busy, the other three leave its core, or they would take a tenth of its time.
+- Logic gets that core as soon as it is loaded, if everything else, clients included, fits on the
+  other cores. Clients that send at their own pace keep batches small until a backlog has formed. So
+  by batch size alone, the four would crowd one core, fall behind, spread out, catch up and crowd it
+  again.
+- Only the gateway spins, briefly and only after a reply. Without that spin, a lone command takes up
+  to a fifth longer. Spinning while the command is being synced to disk gains nothing.
+
+Saturated logic may use every core. A replica chooses its core without knowing what else runs there,
+such as another replica with the same id. Saturated logic rarely sleeps, so sharing a core would
+save few wake-ups, and the kernel can move it to a core that is free.
+
+If the other replicas run on the same machine:
+
+- With `shared`, no process spins. Twelve processes keep two cores awake anyway, and spinning would
+  take time from the others. Without spinning, a single command takes 0.84 times as long, and its
+  p99 is half. With `spread`, the processes spin only briefly.
+- While the replicas run a job and little else, they divide the cores by role (`_cores_by_role`).
+  Each batch of the job is replicated, and applied by the leader, before the next one is proposed.
+  These steps cannot overlap, so they share the first core. The followers' logic, for which no batch
+  waits, gets the other cores. If the job makes it fall behind there, it may use all of them.
+- While a follower's logic works off any other backlog, its gateway, consensus and journal leave
+  logic's core. Otherwise each commit would wait for the scheduler's next tick.
+
+Under a CPU quota, `shared` and `spread` spin at most briefly, since spinning would use it up.
+
+All four processes get the shortest time slices. With the default ones, another CPU-bound program
+keeps its core until the scheduler's next tick, and each process that a command passes has to wait
+for that. Next to a program that uses both cores fully, the median of one command is 0.2 ms with
+short slices and 3.9 ms without.
 """
 
 import contextlib
@@ -76,7 +81,6 @@ import random
 import time
 from collections.abc import Collection, Mapping
 from enum import Enum, auto
-from operator import sub
 from pathlib import Path
 
 from attrs import define, field, frozen
@@ -117,7 +121,8 @@ Its share of that time says little, since the burst may only just have begun."""
 LOADED_POLLS = 3
 """Logic keeps its core for this many polls after it was last seen to be loaded."""
 TRICKLE_BYTES_MAX = 2048
-"""Polls with up to this many client bytes are not counted: the next burst may come at any time."""
+"""Polls with up to this many client bytes do not count toward LOADED_POLLS, since the next burst
+may come at any time."""
 CORE_TIMES = Path("/proc/stat")
 QUIET_POLLS = 2
 """The three processes share a core after batches were small for this many polls in a row."""
@@ -212,6 +217,11 @@ def spare_time_ns(cores: Collection[int]) -> int:
     return ticks * NS_PER_S // os.sysconf("SC_CLK_TCK")
 
 
+def _increases(previous: tuple[int, ...], current: tuple[int, ...]) -> list[int]:
+    """Return by how much each of several running totals has grown between two readings."""
+    return [later - earlier for earlier, later in zip(previous, current, strict=True)]
+
+
 @frozen
 class Traffic:
     """What gateway and journal have handled since the last check: the bytes from clients and the
@@ -224,6 +234,7 @@ class Traffic:
 
     @property
     def is_small(self) -> bool:
+        """Whether the average batch was small, both in the gateway and in the journal."""
         return (
             self.bytes_in <= ITERATION_BYTES_MAX * self.turns
             and self.bytes <= BATCH_BYTES_MAX * self.batches
@@ -236,10 +247,12 @@ class Traffic:
 
     @property
     def load_bytes(self) -> int:
+        """The measure by which `Backoff` compares loads."""
         return max(self.bytes_in, self.bytes)
 
-    def is_burst_after(self, before: Traffic) -> bool:
-        return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * before.bytes)
+    def is_burst_after(self, previous: Traffic) -> bool:
+        """Return whether the load has jumped since the previous poll; see BURST_BYTES."""
+        return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * previous.bytes)
 
 
 class Arrangement(Enum):
@@ -269,23 +282,27 @@ class Backoff:
 
     def allows_sharing(self, traffic: Traffic, *, together: bool) -> bool:
         """Return whether the processes may move onto one core. Call this once for each poll with
-        traffic."""
-        self._polls_together += together
+        traffic. `together` says whether they share the core now."""
+        if together:
+            self._polls_together += 1
         self._polls_left = max(0, self._polls_left - 1)
         is_lighter = traffic.load_bytes < LIGHTER_SHARE * self._load_bytes
-        return not self._polls_left or is_lighter or not traffic.is_concurrent
+        is_delay_over = self._polls_left == 0
+        return is_delay_over or is_lighter or not traffic.is_concurrent
 
     def shared(self) -> None:
         """Record that the processes have moved onto one core."""
         self._polls_left = self._polls_together = 0
 
-    def left(self, traffic: Traffic, before: Traffic) -> None:
+    def left(self, traffic: Traffic, previous: Traffic) -> None:
         """Record that the processes have left the shared core because of this traffic."""
-        if self._polls_together >= SETTLED_POLLS or traffic.is_burst_after(before):
+        # After a long stay, or at a sudden burst, the last return was no mistake: start afresh.
+        if self._polls_together >= SETTLED_POLLS or traffic.is_burst_after(previous):
             self._hold_polls = 0
         self._load_bytes = traffic.load_bytes
         self._polls_left = self._hold_polls
-        self._hold_polls = min(max(4 * self._hold_polls, HOLD_POLLS[0]), HOLD_POLLS[1])
+        shortest, longest = HOLD_POLLS
+        self._hold_polls = min(max(4 * self._hold_polls, shortest), longest)
 
 
 @define
@@ -310,19 +327,21 @@ class Placement:
     """The clock and logic's runnable time at the last check."""
     _is_logic_saturated: bool = field(default=False, init=False)
     """Whether logic would keep a core busy, if it had one to itself."""
-    _seen: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
+    _traffic_totals: tuple[int, ...] = field(default=(0, 0, 0, 0), init=False)
     """The totals of the four counters of `Traffic` at the last poll."""
-    _last: Traffic = field(factory=Traffic, init=False)
-    _quiet: int = field(default=0, init=False)
+    _last_traffic: Traffic = field(factory=Traffic, init=False)
+    """The traffic that the latest poll has measured."""
+    _small_polls: int = field(default=0, init=False)
     """For how many polls in a row the batches have been small."""
-    _loaded: int = field(default=0, init=False)
+    _loaded_polls_left: int = field(default=0, init=False)
     """For how many more polls logic keeps a core of its own."""
     _backoff: Backoff = field(factory=Backoff, init=False)
     _arrangement: Arrangement = field(default=Arrangement.ANYWHERE, init=False)
     _assigned: dict[str, frozenset[int]] = field(factory=dict[str, frozenset[int]], init=False)
     """The cores to which each process was last moved."""
     _least_lag_entries: int = field(default=0, init=False)
-    """The shortest that logic's lag has been since it began the running jobs."""
+    """The least number of committed entries that logic had yet to apply, since it began the running
+    jobs."""
 
     @classmethod
     def of(
@@ -345,10 +364,10 @@ class Placement:
         self.pids = dict(pids)
         self._times_ns = self._runnable_ns = ()
         self._is_logic_saturated = False
-        self._quiet = self._loaded = 0
+        self._small_polls = self._loaded_polls_left = 0
         self._backoff = Backoff()
         self._arrangement, self._assigned = Arrangement.ANYWHERE, {}
-        self._seen = (0, 0, 0, 0)
+        self._traffic_totals = (0, 0, 0, 0)
         for pid in pids.values():
             request_slice(pid, SLICE_NS)
         if self.profile == DEDICATED:
@@ -368,41 +387,45 @@ class Placement:
         if cores != self.cores:  # A container can get different cores while it runs.
             self.cores, self._assigned = cores, {}
             self._arrange(self._arrangement)
-        before = self._last
-        traffic = self._last = self._traffic()
+        previous = self._last_traffic
+        traffic = self._last_traffic = self._measure_traffic()
         if not traffic.bytes_in and not traffic.batches:
-            self._times_ns = ()
+            self._times_ns = ()  # An idle time must not lower the shares that are measured next.
             return
         self._is_logic_saturated = self._runnable_share() >= BUSY_SHARE
-        wanted = self._arrangement_for(traffic, before)
+        wanted = self._arrangement_for(traffic, previous)
         may_share = self._backoff.allows_sharing(traffic, together=self.together)
-        if wanted is Arrangement.TOGETHER:
-            if not may_share:
-                wanted = self._arrangement
-            elif not self.together:
-                self._backoff.shared()
-        elif self.together:
-            self._backoff.left(traffic, before)
+        wants_to_share = wanted is Arrangement.TOGETHER
+        if wants_to_share and not may_share:
+            wanted = self._arrangement  # The return is put off, so the processes stay as they are.
+        elif wants_to_share and not self.together:
+            self._backoff.shared()
+        elif self.together and not wants_to_share:
+            self._backoff.left(traffic, previous)
         self._arrange(wanted)
 
-    def _arrangement_for(self, traffic: Traffic, before: Traffic) -> Arrangement:
+    def _arrangement_for(self, traffic: Traffic, previous: Traffic) -> Arrangement:
         """Count this poll, and return the arrangement that suits the recent ones."""
-        gateway_share, logic_share, spare_share = self._shares()
-        cores = len(self.cores)
-        # Whether all other work on these cores would fit if logic had one core to itself.
-        rest_fits = cores - spare_share - logic_share <= BUSY_SHARE * (cores - 1)
-        if logic_share >= LOADED_SHARE and rest_fits and traffic.is_concurrent:
-            self._loaded = LOADED_POLLS
-        elif self.local and traffic.is_burst_after(before):
-            self._loaded = max(self._loaded, 1)
-        elif self._loaded and traffic.bytes_in > TRICKLE_BYTES_MAX:
-            self._loaded -= 1
+        gateway_share, logic_share, spare_share = self._measure_core_shares()
+        core_count = len(self.cores)
+        # Decide for how much longer logic counts as loaded. Its share only counts if all other
+        # work would fit on the remaining cores. Shares are measured in cores.
+        other_work_share = core_count - spare_share - logic_share
+        other_work_fits = other_work_share <= BUSY_SHARE * (core_count - 1)
+        if logic_share >= LOADED_SHARE and other_work_fits and traffic.is_concurrent:
+            self._loaded_polls_left = LOADED_POLLS
+        elif self.local and traffic.is_burst_after(previous):
+            self._loaded_polls_left = max(self._loaded_polls_left, 1)
+        elif self._loaded_polls_left and traffic.bytes_in > TRICKLE_BYTES_MAX:
+            self._loaded_polls_left -= 1
+
         # Large batches count as small too if most of their time goes to the sockets.
-        small = traffic.is_small or gateway_share > 2 * logic_share
-        self._quiet = self._quiet + 1 if small else 0
-        if self._loaded:
+        is_small = traffic.is_small or gateway_share > 2 * logic_share
+        self._small_polls = self._small_polls + 1 if is_small else 0
+
+        if self._loaded_polls_left:
             return Arrangement.LOGIC_ALONE
-        if self._quiet >= QUIET_POLLS or (small and self.together):
+        if self._small_polls >= QUIET_POLLS or (is_small and self.together):
             return Arrangement.TOGETHER
         return Arrangement.LOGIC_ALONE if logic_share >= BUSY_SHARE else Arrangement.ANYWHERE
 
@@ -413,31 +436,39 @@ class Placement:
         self.metrics = {}
         self.pids = {}
 
-    def _traffic(self) -> Traffic:
+    def _measure_traffic(self) -> Traffic:
+        """Return how much the counters have grown since the last poll."""
         gateway, journal = self.metrics[GATEWAY].counters, self.metrics[JOURNAL].counters
         counters = gateway["bytes_in"], gateway["turns"], journal["bytes"], journal["batches"]
-        before, self._seen = self._seen, tuple(counter.value for counter in counters)
-        return Traffic(*map(sub, self._seen, before))
+        previous = self._traffic_totals
+        self._traffic_totals = tuple(counter.value for counter in counters)
+        bytes_in, turns, written_bytes, batches = _increases(previous, self._traffic_totals)
+        return Traffic(bytes_in, turns, written_bytes, batches)
 
-    def _shares(self) -> tuple[float, float, float]:
+    def _measure_core_shares(self) -> tuple[float, float, float]:
         """Return how many cores gateway and logic have used since the last check, and how many were
         spare. Only a local replica measures this."""
         if not self.local:
             return 0, 0, 0
-        before, pids = self._times_ns, (self.pids[GATEWAY], self.pids[LOGIC])
-        self._times_ns = time.monotonic_ns(), *map(cpu_time_ns, pids), spare_time_ns(self.cores)
-        if not before:
+        previous = self._times_ns
+        self._times_ns = (
+            time.monotonic_ns(),
+            cpu_time_ns(self.pids[GATEWAY]),
+            cpu_time_ns(self.pids[LOGIC]),
+            spare_time_ns(self.cores),
+        )
+        if not previous:
             return 0, 0, 0
-        elapsed, gateway, logic, spare = map(sub, self._times_ns, before)
+        elapsed, gateway, logic, spare = _increases(previous, self._times_ns)
         return gateway / elapsed, logic / elapsed, spare / elapsed
 
     def _runnable_share(self) -> float:
         """Return for what share of the time since the last check logic has run or waited to run."""
-        before = self._runnable_ns
+        previous = self._runnable_ns
         self._runnable_ns = time.monotonic_ns(), runnable_time_ns(self.pids[LOGIC])
-        if not before:
+        if not previous:
             return 0
-        elapsed, runnable = map(sub, self._runnable_ns, before)
+        elapsed, runnable = _increases(previous, self._runnable_ns)
         return runnable / elapsed
 
     def _arrange(self, arrangement: Arrangement) -> None:
@@ -452,20 +483,22 @@ class Placement:
         if arrangement is Arrangement.ANYWHERE:
             return dict.fromkeys(PROCESSES, cores)
         if arrangement is Arrangement.LOGIC_ALONE:
-            vacated = self._core(1)
-            logic = cores if self._is_logic_saturated else vacated
-            return dict.fromkeys(PROCESSES, cores - vacated) | {LOGIC: logic}
+            vacated_core = self._core(1)
+            logic_cores = cores if self._is_logic_saturated else vacated_core
+            return dict.fromkeys(PROCESSES, cores - vacated_core) | {LOGIC: logic_cores}
         # The arrangement is TOGETHER from here on.
-        if self.local_peers and not self._last.is_concurrent and (by_role := self._by_role()):
-            logic, others = by_role
-            return dict.fromkeys(PROCESSES, others) | {LOGIC: logic}
-        own = self._core(0)
-        gateway = own if self.local else cores - own
-        logic = cores if self._is_logic_saturated else own
+        if self.local_peers and not self._last_traffic.is_concurrent:
+            by_role = self._cores_by_role()
+            if by_role is not None:
+                logic_cores, remaining_cores = by_role
+                return dict.fromkeys(PROCESSES, remaining_cores) | {LOGIC: logic_cores}
+        own_core = self._core(0)
+        gateway_cores = own_core if self.local else cores - own_core
+        logic_cores = cores if self._is_logic_saturated else own_core
         # Consensus and journal always share the replica's own core.
-        return dict.fromkeys(PROCESSES, own) | {GATEWAY: gateway, LOGIC: logic}
+        return dict.fromkeys(PROCESSES, own_core) | {GATEWAY: gateway_cores, LOGIC: logic_cores}
 
-    def _by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
+    def _cores_by_role(self) -> tuple[frozenset[int], frozenset[int]] | None:
         """Divide the cores by role among replicas on one machine: return the cores for logic, and
         those for the other three processes. Return None unless logic has work that the size of the
         batches does not show, namely a job or a follower's backlog."""
@@ -479,6 +512,7 @@ class Placement:
             self._least_lag_entries = lag_entries
             if is_leader or lag_entries <= LAG_ENTRIES_MAX:
                 return None
+            # A follower's logic has a backlog, so the other three leave its core.
             return self._core(0), cores - self._core(0)
 
         if is_leader:

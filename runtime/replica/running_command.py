@@ -13,7 +13,8 @@ The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, consensus MEM
 LOGIC_BYTES_MAX, and logic all others. A reader may see the words of two commands mixed for a moment, so
 it must read twice before it acts.
 
-The file ends with logic's table of what requests cost (request_costs.h).
+After the words, the file has a copy of the last query, and then logic's table of what requests cost
+(request_costs.h).
 """
 
 import mmap
@@ -44,9 +45,14 @@ WORDS = 13
 ) = range(WORDS)
 """The indexes of the words.
 
+INDEX, ORDINAL and MESSAGE are the position and the message id of the running command. RUNNING says
+what kind of work logic is doing (see below), and PID is logic's process id. OVERDUE is the
+`interruptible_number` of the query or slice that the supervisor wants to interrupt.
+
 EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for runtime/consensus/admission/memory_room.py.
 EVENT_BYTES is the size of the retained events. MAY_ARCHIVE says whether the app both emits events
-and has commands that free memory. OWED_COUNT is `Timers.owed_count`.
+and has commands that free memory. OWED_COUNT is the number of effects, results and dropped timers
+that wait for a worker or an operator.
 
 BUILD_ENTRY is the index of the last entry that may change the build. GATEWAY_TURNS is the gateway's
 heartbeat. It is not among the metrics, because those stand still on a full disk.

@@ -36,6 +36,7 @@ def bound_socket(host: str, port: int) -> socket.socket:
     OSError."""
     name = bindable_host(host) or None
     found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    # Take the first IPv4 address, or else the first address.
     family, *_, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
     listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:

@@ -85,13 +85,19 @@ class SettingsFile:
 
     def place(self, *keys: str) -> str:
         """Return FILE:LINE of a table, or of a name in it. tomllib has no line numbers, so this
-        searches the text. If the name is not found, the result is the place of what encloses it."""
+        searches the text. If the name is not found, the result is the line of its table, or else
+        just the file."""
         table: tuple[str, ...] = ()
         for number, line in enumerate(self.text.split("\n"), 1):
             if match := KEY.match(line):
-                parts = tuple(part.strip(" \t\"'") for part in match[2].split("."))
-                table = parts if match[1] else table
-                if (parts if match[1] else table + parts)[: len(keys)] == keys:
+                opening_brackets, dotted_name = match.groups()
+                names = tuple(name.strip(" \t\"'") for name in dotted_name.split("."))
+                if opening_brackets:
+                    table = names
+                    full_name = names
+                else:
+                    full_name = table + names
+                if full_name[: len(keys)] == keys:
                     return f"{self.path}:{number}"
         return self.place(*keys[:-1]) if len(keys) > 1 else str(self.path)
 

@@ -45,13 +45,13 @@ class SharedMemory:
         memory = cls()
         try:
             memory.eventfd = os.eventfd(0, os.EFD_NONBLOCK)
-            for row in RINGS:
-                capacity = row.capacity_bytes(config.limits)
-                name = segment_name(config.directory, generation, row.name)
+            for ring in RINGS:
+                capacity = ring.capacity_bytes(config.limits)
+                name = segment_name(config.directory, generation, ring.name)
                 segment = Segment.create_unnamed(
                     name, shm.ring_bytes(capacity), generation, lazy=config.lazy_rings
                 )
-                memory.segments[row.name] = segment
+                memory.segments[ring.name] = segment
                 shm.format_ring(segment, capacity)
             size = shm.DOORBELL_BYTES * len(PROCESSES)
             memory.segments[BELLS] = Segment.create_unnamed(
@@ -79,7 +79,7 @@ class SharedMemory:
     def descriptors(self, process: str) -> dict[str, int]:
         """Return the descriptors that a process needs, by the names of the segments."""
         consumed, produced = rings_of(process)
-        names = (BELLS, *(row.name for row in (*consumed, *produced)))
+        names = (BELLS, *(ring.name for ring in (*consumed, *produced)))
         return {name: self.segments[name].descriptor for name in names}
 
     def attach(self, process: str, generation: int) -> Attachment:
@@ -145,8 +145,14 @@ def attach(
     consumed, produced = rings_of(process)
     return Attachment(
         own_bell,
-        {row.name: Consumer(segments[row.name], own_bell, bells[row.producer]) for row in consumed},
-        {row.name: Producer(segments[row.name], own_bell, bells[row.consumer]) for row in produced},
+        {
+            ring.name: Consumer(segments[ring.name], own_bell, bells[ring.producer])
+            for ring in consumed
+        },
+        {
+            ring.name: Producer(segments[ring.name], own_bell, bells[ring.consumer])
+            for ring in produced
+        },
         tuple(bells.values()),
         tuple(cells),
         tuple(segments.values()),

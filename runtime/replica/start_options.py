@@ -107,9 +107,10 @@ class StartOptions:
 
 
 def chosen_election_ms(fields: dict[str, Any]) -> int:
-    """Return the election timeout that an operator has set according to these stored options, or to
-    this list of members; 0 if none has."""
+    """Return the election timeout that an operator has set, or 0 if none has. `fields` is the JSON
+    of stored options, or of a list of members."""
     election_ms: int = fields.get("election_ms", 0)
+    # Without the key, only a value other than the default can have come from an operator.
     is_set = fields.get(IS_ELECTION_SET, election_ms != ELECTION_MS)
     return election_ms if is_set else 0
 
@@ -121,7 +122,8 @@ def save(config: ReplicaConfig) -> None:
         fields = _member_fields(config) | fields
     elif config.token_file:
         fields["standalone_token_file"] = _absolute(config.token_file)
-    path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
+    path = config.directory / START_NAME
+    content = (json.dumps(fields, indent=2) + "\n").encode()
     if not fields and not path.exists():
         return
     # Write only if the content has changed, so that a full disk does not prevent a start.
@@ -130,6 +132,7 @@ def save(config: ReplicaConfig) -> None:
 
 
 def _member_fields(config: ReplicaConfig) -> dict[str, Any]:
+    """Return the options that only a member of a cluster remembers, as far as they are set."""
     options = StartOptions(
         host=config.host,
         port=config.port,

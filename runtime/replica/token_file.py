@@ -81,8 +81,9 @@ def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) ->
         reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
         raise OperatorError(f"Cannot read the tokens in {path}: {reason}.") from None
     tokens: dict[str, Token] = {}
-    for number, line in enumerate(lines, 1):
-        if not (line := COMMENT.sub("", line).strip()):
+    for number, raw_line in enumerate(lines, 1):
+        line = COMMENT.sub("", raw_line).strip()
+        if not line:
             continue
         if not HAS_FIELDS.search(line) and NOT_A_SECRET.fullmatch(line):
             warn(
@@ -92,7 +93,8 @@ def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) ->
             continue
         try:
             token = _parse(line, number)
-            if tokens.setdefault(token.secret, token).role != token.role:
+            first_with_secret = tokens.setdefault(token.secret, token)
+            if first_with_secret.role != token.role:
                 raise ValueError("an earlier line gives this secret another role")
         except ValueError as error:
             raise OperatorError(f"{path}, line {number}: {error}.") from None
@@ -106,6 +108,8 @@ def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) ->
 
 
 def _parse(line: str, number: int) -> Token:
+    """Return the token on a line, which has either the three fields or only a secret. Raises
+    ValueError."""
     token = Token(line, f"line-{number}")
     if HAS_FIELDS.search(line):
         parts = line.split()
@@ -136,5 +140,6 @@ def secret_for(role: str, tokens: Iterable[Token]) -> str:
     is returned. If that has too few rights, the replica's refusal names the role, which is more
     helpful than an error about a missing token.
     """
+    # False sorts before True, and the sort keeps the order of equal tokens.
     ranked = sorted(tokens, key=lambda token: (token.role != role, token.role != "operator"))
     return ranked[0].secret if ranked else ""

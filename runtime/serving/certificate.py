@@ -72,9 +72,11 @@ class Certificate:
         while True:
             self._report_expiry(time.time())
             await asyncio.sleep(POLL_NS / 1e9)
-            if (stamps := self._stamps()) == self._seen:
+            stamps = self._stamps()
+            if stamps == self._seen:
                 continue
-            has_same_certificate, self._seen = stamps[:2] == self._seen[:2], stamps
+            has_same_certificate = stamps[:2] == self._seen[:2]  # These are certificate and key.
+            self._seen = stamps
             try:
                 self.context.newest = self._load()
                 message = f"The certificate in {self.certificate} was renewed."
@@ -85,6 +87,7 @@ class Certificate:
             _print(message)
 
     def _report_expiry(self, now_s: float) -> None:
+        """From time to time, record when the certificate expires, and warn if that is soon."""
         if self.end_s and abs(now_s - self._recorded_s) >= RECORD_S:
             self._recorded_s = now_s
             record_certificate_end(self.server, self.end_s, now_s)
@@ -110,7 +113,8 @@ class Certificate:
             ) from None
         if self.client_authority is not None:
             _require_certificates(context, self.client_authority)
-        self.end_s, self._recorded_s = _end_s(self.certificate, self.key), 0.0
+        self.end_s = _end_s(self.certificate, self.key)
+        self._recorded_s = 0.0  # This has the new date recorded at the next poll.
         return context
 
 
@@ -120,10 +124,9 @@ def _end_s(certificate: Path, key: Path) -> int:
     Python reads a certificate only in a handshake, so this makes one in memory, with a client that
     trusts the certificate.
     """
-    server, client = (
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
-    )
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # The handshake must succeed for any name, without the issuer, and after the expiry too.
     client.check_hostname = False
     client.verify_flags = ssl.VerifyFlags(ssl.VERIFY_X509_PARTIAL_CHAIN | VERIFY_NO_CHECK_TIME)
     with contextlib.suppress(OSError, StreamBroken):

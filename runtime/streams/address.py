@@ -18,6 +18,7 @@ HOST = r"(?:\[[0-9A-Za-z:.%]+\]|[\w.%-]*)(?::\d*)?"
 LOCATION = re.compile(
     rf"(?P<hosts>{HOST}(?:,{HOST})*)(?P<path>/[^?@&=]*)?(?:\?(?P<query>\w+=[^&]*(?:&\w+=[^&]*)*)?)?"
 )
+"""Matches a *location*, which is all that follows the login: hosts, path and query."""
 LOGIN_PARAMETERS = ("user", "username", "password", "sslpassword")
 
 
@@ -60,16 +61,20 @@ def _encode(text: str) -> str:
 def parse_url(text: str) -> Url:
     """Split a URL into its parts. Raises OperatorError."""
     scheme, _, rest = text.partition("://")
-    # The login ends at the first @ after which the rest is a valid location.
-    for end in (-1, *(match.start() for match in re.finditer("@", rest))):
-        location = LOCATION.fullmatch(rest, end + 1)
-        if location is None or (end < 0 and _is_cut_password(location)):
+    # The login ends at the first @ after which the rest is a valid location. First try -1, which
+    # stands for a URL without a login.
+    at_signs = [match.start() for match in re.finditer("@", rest)]
+    for login_end in (-1, *at_signs):
+        has_login = login_end >= 0
+        location = LOCATION.fullmatch(rest, login_end + 1)
+        if location is None or (not has_login and _is_cut_password(location)):
             continue
-        user, colon, password = (
-            unquote(part, errors="surrogateescape") for part in rest[: max(0, end)].partition(":")
-        )
-        if re.search(r"\?\w+=", rest[: max(0, end)].partition(":")[0]):
-            break  # The @ is in a query string that does not parse.
+        login = rest[:login_end] if has_login else ""
+        encoded_user, colon, encoded_password = login.partition(":")
+        user = unquote(encoded_user, errors="surrogateescape")
+        password = unquote(encoded_password, errors="surrogateescape")
+        if re.search(r"\?\w+=", encoded_user):
+            break  # This @ is no end of a login, but lies in a query that does not parse.
         hosts, path, query = (location[name] or "" for name in ("hosts", "path", "query"))
         return Url(scheme, user, password if colon else None, hosts, path, query)
     raise OperatorError(
@@ -90,6 +95,7 @@ def _is_cut_password(location: re.Match[str]) -> bool:
 def has_password(address: str) -> bool:
     """Return whether an address spells out a password or a token, rather than naming a variable."""
     literal = re.sub(r"\$\w+|\$\{\w+\}", "", address)
+    # Look for USER:PASSWORD@, for a parameter password=, and for the TOKEN@ of NATS.
     return re.search(r"://[^:/]*:.+@|password=[^&]|^(nats|tls)://[^:/]+@", literal) is not None
 
 
@@ -109,12 +115,14 @@ def with_environment(address: str) -> str:
     def value(match: re.Match[str]) -> str:
         name, before = match[1] or match[2], address[: match.start()]
         if name not in os.environ:
+            may_be_in_password = "://" in before and not name.isupper()
+            if may_be_in_password:  # The error must not quote the name then.
+                raise OperatorError(
+                    "The environment lacks a variable that the address names with $: set it, or "
+                    "write $ as %24."
+                )
             raise OperatorError(
-                "The environment lacks a variable that the address names with $: set it, or write "
-                "$ as %24."
-                # Do not quote the name here, since the $ may be part of a password.
-                if "://" in before and not name.isupper()
-                else f"The environment variable {name} is not set: set it, or write $ as %24."
+                f"The environment variable {name} is not set: set it, or write $ as %24."
             )
         is_login = "://" in before and "@" in address[match.end() :].partition("?")[0]
         is_parameter = re.search(r"[?&]\w+=[^&]*$", before) is not None
