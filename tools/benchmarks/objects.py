@@ -40,6 +40,7 @@ TITLES = {
     "set_s": "set, s",
     "set_wait_ms": "the longest wait meanwhile, ms",
     "live_us": "live queries: the web server's CPU time for an unchanged answer, µs",
+    "live_one_page_ms": "live queries: its CPU time with only one page, ms per second",
     "reruns_per_s": "live queries: reruns a second",
     "folded_ms": "Folded: CPU time of a small command, ms",
 }

@@ -13,8 +13,6 @@ The web server handles up to 10,000 rechecks a second, so it sends and confirms 
 and decodes no answer that is unchanged.
 """
 
-from bisect import bisect_left
-from itertools import accumulate, islice
 from struct import Struct
 
 from attrs import define, field
@@ -67,12 +65,15 @@ class Rechecks:
 
     def take_due(self, count_max: int, cost_s_max: float, now_s: float) -> list[Recheck]:
         """Take the rechecks for one batch, of the results that have been suspected longest."""
-        waiting = self.results.awaiting_recheck
-        rechecks = map(self._by_result.__getitem__, waiting)
-        due = [*islice((each for each in rechecks if each.due_s <= now_s), count_max)]
-        # The batch ends with the first recheck that reaches the limit of its cost.
-        totals_s = [*accumulate(self.costs.of_each([each.message_id for each in due]))]
-        del due[bisect_left(totals_s, cost_s_max) + 1 :]
+        due: list[Recheck] = []
+        waiting, cost_of = self.results.awaiting_recheck, self.costs.of
+        for result in waiting:
+            recheck = self._by_result[result]
+            if recheck.due_s <= now_s:
+                due.append(recheck)
+                cost_s_max -= cost_of(recheck.message_id)
+                if len(due) >= count_max or cost_s_max <= 0:
+                    break
         for recheck in due:
             del waiting[recheck.result]
         return due

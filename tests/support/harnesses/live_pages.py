@@ -37,13 +37,13 @@ class LivePages:
         self.deliveries.append((page, index, {n: a for n, a in self.shown.items() if n[0] == page}))
         return True
 
-    def _answer_frame(self, frame):
+    def answer_frame(self, frame):
         machine = self.fold.machine
         slot = machine.query(frame, machine.state.index)
         return slot[: int.from_bytes(slot[:4], "little")]
 
     def _answer(self, frame):
-        return frames.decode(self._answer_frame(frame))
+        return frames.decode(self.answer_frame(frame))
 
     def watch(self, page, key, query, caller=""):
         """Returns the name under which `shown` has its answer."""
@@ -69,7 +69,7 @@ class LivePages:
         """Answer the oldest runs, or all. Returns how many."""
         due = self.sent[:count]
         del self.sent[:count]
-        received = [(SlotType.ANSWER, self._answer_frame(frame)) for frame in due]
+        received = [(SlotType.ANSWER, self.answer_frame(frame)) for frame in due]
         for _, frame in self.live.take_unchanged(received, self.now_s):
             self.live.take(frames.decode(frame), self.now_s)
         return len(due)

@@ -175,13 +175,21 @@ class Bench:
         return median(waits_s) * 1e3, median(times_s)
 
     def live(self) -> Figures:
-        """Measure the web server's CPU time per rerun of a live query with an unchanged answer."""
+        """Measure the web server's CPU time per rerun of a live query with an unchanged answer.
+        The server polls for changes even for one page, so also measure that case."""
         with web_sidecar(APP, f"127.0.0.1:{self.replica.port}", 0) as server:
             url = server.wait_until_ready(PATIENCE_S)["url"].replace("http", "ws", 1) + PATH
-            return asyncio.run(self._live(url, server.pid))
+            one_page_ns, _ = asyncio.run(self._live(url, server.pid, 1))
+            cpu_ns, queries_count = asyncio.run(self._live(url, server.pid, PAGES))
+        return {
+            "live_us": cpu_ns / 1e3 / queries_count,
+            "live_one_page_ms": one_page_ns / 1e6 / LIVE_S,
+            "reruns_per_s": queries_count / LIVE_S,
+        }
 
-    async def _live(self, url: str, pid: int) -> Figures:
-        queries = (self.subject.app.encode(self.subject.Subject.peek(n)) for n in range(PAGES))
+    async def _live(self, url: str, pid: int, pages_count: int) -> tuple[int, int]:
+        """Open pages, and return the server's CPU time and its number of queries during LIVE_S."""
+        queries = map(self.subject.app.encode, map(self.subject.Subject.peek, range(pages_count)))
         pages = [await ws_connect(lambda query=query: Page(*query), url) for query in queries]
         await asyncio.sleep(LIVE_S / 2)
         queries_count, cpu_ns = self._queries_count(), tree_cpu_ns(pid)
@@ -189,8 +197,8 @@ class Bench:
         queries_count, cpu_ns = self._queries_count() - queries_count, tree_cpu_ns(pid) - cpu_ns
         for transport, _ in pages:
             transport.disconnect(graceful=False)
-        assert queries_count > PAGES, "the live queries are not rerun"
-        return {"live_us": cpu_ns / 1e3 / queries_count, "reruns_per_s": queries_count / LIVE_S}
+        assert queries_count > pages_count, "the live queries are not rerun"
+        return cpu_ns, queries_count
 
     def _queries_count(self) -> int:
         return read_counters(self.replica.directory)[GATEWAY].histograms["query_latency_ns"].count

@@ -4,9 +4,10 @@ import random
 from dataclasses import field
 
 import pytest
-from harnesses.live_pages import LivePages
+from harnesses.live_pages import SESSION, LivePages
 
 from leftfold import Actor, App, Folded, command, query
+from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime.web.live import live_queries
 
 
@@ -64,6 +65,44 @@ def test_a_changed_answer_or_a_lost_access_reaches_the_page(change):
     pages.settle()
 
     assert before != pages.shown == pages.truth()
+
+
+def test_a_query_is_rechecked_once_in_an_interval():
+    pages, world = quiet_pages({"ann": [1]})
+    pages.settle()
+    world.pay(NOBODY)
+    pages.poll()
+    for _ in range(4):
+        pages.live.run_due(pages.now_s)
+    assert pages.sent == []
+
+    pages.live.run_due(pages.now_s + 1.1 * live_queries.INTERVAL_S)
+    assert len(pages.sent) == 1
+
+
+def test_a_batch_of_slow_rechecks_is_kept_short():
+    pages, world = quiet_pages({"ann": [*range(20)]})
+    for _ in range(5):
+        pages.poll()
+        while pages.live.has_stale:
+            pages.start_rounds()
+            while pages.answer(1):
+                pages.now_s += live_queries.BATCH_S_MAX / 3
+        world.pay(NOBODY)
+    pages.poll()
+    pages.start_rounds()
+
+    assert 3 <= len(pages.sent) <= 4
+
+
+def test_an_answer_for_another_session_confirms_nothing():
+    pages, _ = quiet_pages({"ann": [1]})
+    pages.poll()
+    pages.start_rounds()
+    answer = pages.answer_frame(pages.sent[0])
+    others = [(SlotType.ANSWER, answer.replace(SESSION, b"p" * 16)), (SlotType.REPLY, answer)]
+
+    assert pages.live.take_unchanged([*others, (SlotType.ANSWER, answer)], pages.now_s) == others
 
 
 def test_a_refused_recheck_is_repeated():
