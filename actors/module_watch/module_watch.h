@@ -168,13 +168,20 @@ int add_cache_hooks(PyObject *module);
 /* barriers.c */
 
 extern PyGetSetDef watched_attributes[];
-/* A quick filter by the address of an object. A byte is 0 if no watch has ever held an instance of a Python class at an
- * address that maps to it. */
-extern uint8_t may_be_watched[1 << 13];
+/* Two quick filters for the instances of Python classes: one by an object's address, and one by that of its class. A
+ * byte is 0 if no watch has ever held an object that maps to it. A large table fills the first filter, but not the
+ * second. */
+enum { FILTER_BYTES = 1 << 13 };
+extern uint8_t may_be_watched[FILTER_BYTES], may_be_watched_class[FILTER_BYTES];
 
 static inline int is_watched_container(PyObject *value) { return Py_TYPE(value)->tp_getset == watched_attributes; }
 static inline PyTypeObject *unwatched_class_of(PyObject *value) { return is_watched_container(value) ? Py_TYPE(value)->tp_base : Py_TYPE(value); }
-static inline uint8_t *filter_of(PyObject *object) { return &may_be_watched[((uintptr_t)object >> 4) % sizeof may_be_watched]; }
+static inline size_t filter_index(const void *address) { return ((uintptr_t)address >> 4) % FILTER_BYTES; }
+
+static inline int passes_watch_filters(PyObject *object)
+{
+    return __builtin_expect(may_be_watched[filter_index(object)], 0) && may_be_watched_class[filter_index(Py_TYPE(object))];
+}
 
 /* Return the watch that may care about a write of this thread, or NULL. */
 static inline struct module_watch *attentive_watch(void)

@@ -13,6 +13,8 @@
 
 #include "graph.h"
 
+uint8_t may_be_watched_class[FILTER_BYTES];
+
 /* One call of `watch_values`. */
 struct walk {
     struct module_watch *watch;
@@ -75,7 +77,7 @@ static int visit(PyObject *value, void *context)
         return -1;
     entry->number = walk->number;
     if (PyType_HasFeature(Py_TYPE(value), Py_TPFLAGS_HEAPTYPE))
-        *filter_of(value) = 1;
+        may_be_watched[filter_index(value)] = may_be_watched_class[filter_index(Py_TYPE(value))] = 1;
     if (plan == ENTER_AND_MARK && watch->marks_constants)
         set_owner(value, CONSTANT);
     return PyList_Append(plan == ASK_PYTHON ? walk->others : walk->waiting, value);
