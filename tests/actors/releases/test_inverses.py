@@ -116,6 +116,19 @@ def test_a_faulty_inverse_changes_nothing_even_with_consent(build, result, reaso
     fold.check_replay()
 
 
+@pytest.mark.parametrize("drop_values", [False, True])
+def test_under_version_17_no_inverse_runs_and_the_rollback_stays_refused(build, drop_values):
+    old, new = build(EUROS), build(cents())
+    fold = Folded(old.app, rules=17)
+    fold.offered.append(new.app)
+    fold._activate(BuildRecord("1", 17).encode(), "upgrade")
+    fold.at(new.Account, "a").pay(500)
+    with pytest.raises(UpgradeRefused, match="version 1"):
+        fold.roll_back(drop_values=drop_values)
+    assert fold.at(new.Account, "a").balance() == 500
+    fold.check_replay()
+
+
 def test_an_inverse_that_keeps_state_is_refused_with_its_release(build):
     old = build(EUROS)
     fold = Folded(old.app)
