@@ -62,8 +62,8 @@ def transfer_for(
         )
         return Transfer(StrictJudge(builds, state, may_drop, dropped_classes), timers)
     checks_values = rules.stored_values_checked or rules_of(state.build).stored_values_checked
-    frozen = Handover if checks_values else Version8Handover
-    judge = frozen(old, new, state, timers, is_rollback, may_drop, dropped_classes, rules)
+    frozen_judge = Handover if checks_values else Version8Handover
+    judge = frozen_judge(old, new, state, timers, is_rollback, may_drop, dropped_classes, rules)
     return Transfer(judge, timers)
 
 

@@ -28,8 +28,8 @@ def strip_removed_fields(state: State, old: Schema, new: Schema) -> None:
     if not removed:
         return
     timers = state.timers
-    effects = {id for actor in new["actors"].values() for id in actor.get("results", ())}
-    if changed := effects.intersection(id for id, _ in removed):
+    effect_ids = {id for actor in new["actors"].values() for id in actor.get("results", ())}
+    if changed := effect_ids.intersection(id for id, _ in removed):
         for id in timers.effects.timers_holding(changed):
             timer = timers.by_id[id]
             if effect := _stripped(decode_effect(timer.body), removed):
@@ -50,10 +50,12 @@ def strip_removed_fields(state: State, old: Schema, new: Schema) -> None:
 
 def _removed_fields(old: Schema, new: Schema) -> Removed:
     removed: Removed = {}
-    for id, was in old["messages"].items():
-        now = new["messages"].get(id, was)
-        if now != was and now["version"] == was["version"] and (gone := _names(was) - _names(now)):
-            removed[int(id), was["version"]] = gone
+    for id, old_message in old["messages"].items():
+        new_message = new["messages"].get(id, old_message)
+        if new_message == old_message or new_message["version"] != old_message["version"]:
+            continue
+        if gone := _names(old_message) - _names(new_message):
+            removed[int(id), old_message["version"]] = gone
     return removed
 
 

@@ -57,6 +57,9 @@ def _holding(holder: Holder, message: Message | None) -> Holder:
 
 
 # Timers and effects
+#
+# An effect is stored as a timer whose message id is EFFECT, and whose body is a `PendingEffect`.
+# That holds the app's message, and later its result, the `outcome`.
 
 
 def timers_with(state: State, messages: Collection[int]) -> list[Timer]:
@@ -83,8 +86,8 @@ def pending_effects(state: State, messages: Collection[int]) -> Iterator[Item]:
 
 def _messages_of_effect(timer: Timer) -> list[Message]:
     effect = decode_effect(timer.body)
-    parts = filter(None, (effect, effect.outcome))
-    return [Message(part.message_id, part.version, part.body) for part in parts]
+    holders = filter(None, (effect, effect.outcome))
+    return [Message(holder.message_id, holder.version, holder.body) for holder in holders]
 
 
 def rewrite_timer(state: State, timer: Timer, messages: list[Message | None]) -> None:
@@ -148,19 +151,19 @@ def give_up_dropped(state: State, item: Dropped) -> None:
     """Make a dropped timer, result or effect unreadable."""
     timer = item.timer
     queues: list[DeadLetterQueue[Any]] = [state.timers.dropped, state.timers.dropped_timers]
-    name: object = timer.id
+    queue_key: object = timer.id
     if timer.message_id == EFFECT:
         effect = evolve(decode_effect(timer.body), version=UNREADABLE_VERSION)
         if item.is_given_up:
-            queues, name = [*state.timers.given_up.values()], effect.key
+            queues, queue_key = [*state.timers.given_up.values()], effect.key
         item = evolve(item, timer=evolve(timer, body=msgspec.msgpack.encode(effect)))
     else:
         item = evolve(item, version=UNREADABLE_VERSION)
-    for dropped in queues:
+    for queue in queues:
         # Keep the current `is_orphaned`: a migration may have deleted the item's actor since it was
         # judged.
-        if name in dropped:
-            dropped[name] = evolve(item, is_orphaned=dropped[name].is_orphaned)
+        if queue_key in queue:
+            queue[queue_key] = evolve(item, is_orphaned=queue[queue_key].is_orphaned)
 
 
 # Jobs
@@ -192,7 +195,7 @@ def rewrite_job(state: State, id: int, messages: list[Message | None]) -> None:
     """Replace the commands and the final call of a job."""
     if job := state.jobs.find(id):
         job.command, *job.others = map(_holding, job.commands, messages)
-        job.then = job.then and _holding(job.then, messages[-1])
+        job.then = job.then and _holding(job.then, messages[-1])  # `_job_items` lists it last.
 
 
 def give_up_job(state: State, id: int) -> None:
@@ -255,16 +258,20 @@ def _events(state: State, messages: Collection[int], *, are_held: bool) -> Itera
     """Yield the retained events, each with its slot as the thing. `are_held` selects those that an
     exporter has yet to read, or else the others. Posts are left out, since another cluster's app
     reads them."""
+    # A *hold* is the position up to which an exporter has read.
     positions = [hold.position for hold in state.streams.holds.values() if not hold.dropped]
-    exported = min(positions, default=None)
-    if are_held and exported is None:
+    oldest_hold = min(positions, default=None)
+    if are_held and oldest_hold is None:
         return
     for slot in state.events:
-        length, _, id, *_, key_bytes, word, _ = EVENT.unpack_from(slot)
-        if id in messages and are_held == (exported is not None and position_of(slot) > exported):
+        length, _, id, *_, key_bytes, version_word, _ = EVENT.unpack_from(slot)
+        if id not in messages:
+            continue
+        is_held = oldest_hold is not None and position_of(slot) > oldest_hold
+        if is_held == are_held:
             # The upper half of the version field is the length of the audience, which ends the
             # slot.
-            audience_bytes, version = divmod(word, 1 << 16)
+            audience_bytes, version = divmod(version_word, 1 << 16)
             body = slot[EVENT.size + key_bytes : length - audience_bytes]
             yield Item(slot, [Message(id, version, body)])
 
@@ -286,14 +293,17 @@ def replace_events(state: State, events: Iterable[tuple[bytes, Message]]) -> Non
 
 
 def _slot_with(slot: bytes, message: Message) -> bytes:
+    """Copy an event's slot with another message. A slot has a header, the key, the body and the
+    audience, and is padded to a multiple of 8 bytes."""
     assert message.version is not None
-    length, *head, key_bytes, word, time_ns = EVENT.unpack_from(slot)
-    audience_bytes = word >> 16
+    length, *head, key_bytes, version_word, time_ns = EVENT.unpack_from(slot)
+    audience_bytes = version_word >> 16
     key = slot[EVENT.size : EVENT.size + key_bytes]
-    rest = key + message.body + slot[length - audience_bytes : length]
-    word = audience_bytes << 16 | message.version
-    padding = bytes(-(EVENT.size + len(rest)) % 8)
-    return EVENT.pack(EVENT.size + len(rest), *head, key_bytes, word, time_ns) + rest + padding
+    payload = key + message.body + slot[length - audience_bytes : length]
+    version_word = audience_bytes << 16 | message.version
+    padding = bytes(-(EVENT.size + len(payload)) % 8)
+    header = EVENT.pack(EVENT.size + len(payload), *head, key_bytes, version_word, time_ns)
+    return header + payload + padding
 
 
 def give_up_event(state: State, slot: bytes) -> None:

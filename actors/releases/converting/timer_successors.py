@@ -94,8 +94,11 @@ class TimerSuccessors:
 
     def _may_have_moved(self, successors: dict[int, list[Timer]]) -> Iterator[PendingTimer]:
         """Yield the taken timers that may have been moved to another time: those that have no
-        successor with the same call. If one of several equal calls has no successor at all, the
-        others are left out."""
+        successor with the same call.
+
+        Timers without any successor come first. If such a timer has the same call as one that does
+        have successors, only the first is yielded, so that the two do not compete for a new timer.
+        """
         unmatched = [self._taken[old_id] for old_id, found in successors.items() if not found]
         yield from unmatched
         unmatched_calls = set(map(_taken_call, unmatched))
@@ -112,18 +115,21 @@ class TimerSuccessors:
 
     def _moved(self, taken: Iterable[PendingTimer]) -> Iterator[tuple[PendingTimer, Timer]]:
         """Pair these timers with the new ones that differ only in their time."""
-        before: dict[Call, list[PendingTimer]] = {}
+        taken_by_call: dict[Call, list[PendingTimer]] = {}
         for old in sorted(taken, key=lambda old: (old.due_ns, old.timer.id)):
-            before.setdefault(_taken_call(old), []).append(old)
+            taken_by_call.setdefault(_taken_call(old), []).append(old)
 
-        after: dict[Call, list[Timer]] = {}
-        for owner in {call[:2] for call in before}:
-            for new in self._timers.of_actor(*owner):
+        new_by_call: dict[Call, list[Timer]] = {}
+        owners = {(actor_type, key) for actor_type, key, *_ in taken_by_call}
+        for actor_type, key in owners:
+            for new in self._timers.of_actor(actor_type, key):
                 if new.id >= self._first_new_id and new.id not in self._predecessors:
-                    after.setdefault(self._new_call(new), []).append(new)
+                    new_by_call.setdefault(self._new_call(new), []).append(new)
 
-        for call, old_timers in before.items():
-            new_timers = sorted(after.get(call, ()), key=lambda new: (new.deadline_ns, new.id))
+        for call, old_timers in taken_by_call.items():
+            new_timers = sorted(
+                new_by_call.get(call, ()), key=lambda new: (new.deadline_ns, new.id)
+            )
             # With different counts, nothing says which timer replaces which.
             if len(new_timers) == len(old_timers):
                 yield from zip(old_timers, new_timers, strict=True)
@@ -138,8 +144,8 @@ class TimerSuccessors:
             if len(successors) > 1 and same_calls != [new]:
                 # The timer was split. This part gets keys of its own, which are the same whenever
                 # this migration runs.
-                part = hash_of((original.body, number, new.key, new.body))
-                cause = cause._replace(body=part)
+                part_hash = hash_of((original.body, number, new.key, new.body))
+                cause = cause._replace(body=part_hash)
             self._timers.restore(with_cause(new, cause))
 
     def _delay_ns(self, new: Timer, original_due_ns: int) -> int:

@@ -172,11 +172,13 @@ def reads_of(
             if not is_library(base, packages)
             for name in attributes
         )
-        kinds = _native.Method, FunctionType, property, staticmethod, classmethod
-        waiting = [*{method for method in methods if isinstance(method, kinds)} - seen]
+        method_classes = _native.Method, FunctionType, property, staticmethod, classmethod
+        waiting = [*{method for method in methods if isinstance(method, method_classes)} - seen]
         waiting = [method for method in waiting if not wraps_any(method, skipped)]
         seen.update(waiting)
-        if enters_commands:  # For example a job's command, which runs later or never.
+        if enters_commands:
+            # The code may name a command without calling it, as when it starts a job. It does so
+            # by a `Method`, such as `Order.pay`, or by the command's message class.
             waiting += [each.function for each in waiting if isinstance(each, _native.Method)]
             messages = {each for each in reached if isinstance(each, type)} - seen
             seen.update(messages)

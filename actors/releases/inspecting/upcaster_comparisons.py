@@ -69,8 +69,8 @@ def wrong_comparisons(old: Schema, new: App) -> Iterator[Incompatibility]:
     """Yield the first such comparison in the new upcasters of each class."""
     for table, id, was, now in upcast_classes(old, new):
         name, upcaster = now.steps[was["version"]]
-        written = (each.sentence(name) for each in _in_source(old, was, upcaster))
-        if sentence := next(written, "") or next(_in_trials(old, was, now), ""):
+        from_source = (misuse.sentence(name) for misuse in _in_source(old, was, upcaster))
+        if sentence := next(from_source, "") or next(_in_trials(old, was, now), ""):
             yield Incompatibility(table.removesuffix("s"), int(id), True, sentence)
 
 
@@ -192,12 +192,16 @@ def _in_source(old: Schema, was: Schema, upcaster: Any) -> Iterator[Misuse]:
             # comparison is a misuse only if it is one for every alternative of the field's type.
             if right.is_identity and isinstance(constant, Enum):
                 yield Misuse(name, type(constant).__name__)
-            elif all(type_names := [_misused_type(k, constant) for k in kinds if k != "None"]):
+                continue
+            type_names = [_misused_type(kind, constant) for kind in kinds if kind != "None"]
+            if all(type_names):
                 yield from (Misuse(name, type_name) for type_name in type_names)
 
 
 @frozen
 class _Operand:
+    """What an expression is compared with, and whether the comparison is `is` or `is not`."""
+
     node: ast.expr
     is_identity: bool = False
 

@@ -83,17 +83,21 @@ def caches_of(upcasters: list[Any]) -> list[tuple[str, Cache]]:
     Dicts in attributes of globals and in default arguments are listed too.
     """
     functions = with_helpers(upcasters)
-    _, names = _state_and_caches(functions)
+    _, cache_names = _state_and_caches(functions)
     assigned = _assigned_by(functions)
     found: list[tuple[str, object]] = []
     for function in functions:
-        for name, variable in _variables_of(function, names):
+        for name, variable in _variables_of(function, cache_names):
             found.append((name, variable if name in assigned else variable.get()))
         found += _cached_attributes(function)
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         found += ((f"a default of {function.__name__}", value) for value in defaults)
-    known = ((name, inspectable(each)) for name, each in found)
-    return [(name, cast(Cache, each)) for name, each in known if isinstance(each, Variable | dict)]
+    inspected = ((name, inspectable(value_or_variable)) for name, value_or_variable in found)
+    return [
+        (name, cast(Cache, value_or_variable))
+        for name, value_or_variable in inspected
+        if isinstance(value_or_variable, Variable | dict)
+    ]
 
 
 def _variables_of(function: FunctionType, names: set[str]) -> Iterator[tuple[str, Variable]]:
@@ -104,13 +108,15 @@ def _variables_of(function: FunctionType, names: set[str]) -> Iterator[tuple[str
         yield name, Variable(partial(module.get, name), partial(module.__setitem__, name))
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         if name in names and name in _closure_of(function):
-            place = cell, "cell_contents"
-            yield name, Variable(partial(getattr, *place), partial(setattr, *place))
+            get_value = partial(getattr, cell, "cell_contents")
+            set_value = partial(setattr, cell, "cell_contents")
+            yield name, Variable(get_value, set_value)
 
 
 def _cached_attributes(function: FunctionType) -> Iterator[tuple[str, object]]:
     """Yield each attribute like `Names.known` in which a function both stores and looks up items."""
     instructions = list(instructions_in(function.__code__))
+    # In `Names.known[key] = value`, the store starts at the same line and column as `Names`.
     stores = {_start(each) for each in instructions if each.opname in ITEM_STORES}
     written = set[tuple[str, str]]()
     read = set[tuple[str, str]]()
@@ -163,37 +169,38 @@ def _uses(function: FunctionType, assigned: set[str]) -> Iterator[_Use]:
         if each.opname in (*VARIABLE_STORES, *ITEM_STORES)
     }
     increments = {_start(each) for each in instructions if each.argrepr in ("+=", "-=")}
-    measured = {_start(each) for called, each in pairwise(instructions) if called.argval == "len"}
+    in_len = {_start(each) for called, each in pairwise(instructions) if called.argval == "len"}
     for instruction, following in pairwise(instructions):
         name = instruction.argval
         if instruction.opname.endswith("_GLOBAL"):
-            kind = _class_of(module.get(name))
+            value_class = _class_of(module.get(name))
         elif instruction.opname.endswith("DEREF") and name in closure:
-            kind = _class_of(closure[name])
+            value_class = _class_of(closure[name])
         else:
             continue
         if name in assigned:
-            kind = object  # What it holds now depends on the calls that this replica has made.
+            # What it holds now depends on the calls that this replica has made.
+            value_class = object
         method = following.argval if following.opname in LOADS else ""
         start = _start(instruction)
-        use = _use(name, kind, stores.get(start, ""), method)
+        use = _reads_and_writes(name, value_class, stores.get(start, ""), method)
         is_tested = following.opname.startswith(TESTS)
         # A dict may be tested by `if cache`, `key in cache`, `cache.get(key)` or `except KeyError`.
         # Any other variable must be tested itself and be rebound, as in `if table is None: table =
         # load()`.
-        if issubclass(kind, dict):
+        if issubclass(value_class, dict):
             looks_up = following.opname == "CONTAINS_OP" or method == "get"
             tests = is_tested or looks_up or "KeyError" in code.co_names
         else:
             tests = is_tested and name in assigned
-        yield use._replace(tests=tests, counts=start in increments or start in measured)
+        yield use._replace(tests=tests, counts=start in increments or start in in_len)
 
 
 def _class_of(value: object) -> type:
     return object if is_opaque(type(value)) else type(value)
 
 
-def _use(name: str, kind: type, store: str, method: str) -> _Use:
+def _reads_and_writes(name: str, kind: type, store: str, method: str) -> _Use:
     """Decide whether one mention reads and whether it writes. `kind` is the class of the variable's
     value, `store` the opcode that stores to it, if any, and `method` the attribute taken of it."""
     is_container = issubclass(kind, CONTAINERS)

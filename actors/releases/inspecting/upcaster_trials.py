@@ -120,15 +120,17 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool =
             distinct = _distinct_variants(schema, was, VARIANTS)
             variants = [variant for text, variant in distinct.items() if DECIMAL in text]
         if step := _repeating_step(schema, was, now, variants):
+            name, upcaster = step
             problem = (
-                f"{step[0]} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
+                f"{name} multiplies or adds the text of a Decimal, so 2 * 10 would become 1010"
             )
             if may_refuse:
                 raise UpcastFailed(f"{problem}. {remedy}")
-            warn("W205", problem, remedy, at=step[1])
+            warn("W205", problem, remedy, at=upcaster)
         elif not is_isolated and (step := _comparing_step(schema, was, now, variants)):
-            problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
-            warn("W205", problem, remedy, at=step[1])
+            name, upcaster = step
+            problem = f"{name} compares the text of a Decimal, so 9 would be greater than 10"
+            warn("W205", problem, remedy, at=upcaster)
 
 
 def impure_upcasters(
@@ -140,11 +142,15 @@ def impure_upcasters(
     """
     for table, id, was, now in _all_upcast_classes(old, new):
         is_tried = not _gets_objects(new, table, id, was)
-        problem = _kept_state(was, now) or (_varying_result(old, was, now) if is_tried else "")
+        # Three tests run until one fails: reading the code, converting one sample twice, and
+        # trying whether the caches are real (upcaster_caches.py).
+        problem = _kept_state_problem(was, now)
+        if is_tried and not problem:
+            problem = _varying_result(old, was, now)
         if is_tried and not problem and (trial := _cache_trial(was, now)):
-            trial.compare(
-                _record(old, was, 0, 0), _replaced(_record(old, was, 1, 0), OTHER_SCALARS)
-            )
+            first = _sample_record(old, was, variant=0, depth=0)
+            second = _replaced(_sample_record(old, was, variant=1, depth=0), OTHER_SCALARS)
+            trial.compare(first, second)
             if table == "actors" and stored_actors and (actors := stored_actors(int(id))):
                 trial.compare(actors[0], actors[-1])
             problem = trial.problem()
@@ -156,7 +162,7 @@ def impure_upcasters(
             yield Incompatibility(table.removesuffix("s"), int(id), True, sentence)
 
 
-def _kept_state(was: Schema, now: Versions) -> str:
+def _kept_state_problem(was: Schema, now: Versions) -> str:
     for step in range(was["version"], now.current):
         name, upcaster = now.steps[step]
         if variables := state_of(upcaster):
@@ -180,14 +186,14 @@ def _varying_result(old: Schema, was: Schema, now: Versions) -> str:
     never seen. Its other values are never new, because an extra conversion comes first.
     """
     new_text: dict[object, object] = {SCALARS["str"]: f"a{next(_TRIAL_NUMBERS)}"}
-    sample = _record(old, was, 0, 0)
+    sample = _sample_record(old, was, 0, 0)
     samples = [sample, _replaced(sample, new_text), _replaced(sample, new_text)]
     # An upcaster need not cope with a sample, or make anything of it that can be encoded.
     with suppress(UpcastFailed, TypeError, ValueError, OverflowError, RecursionError):
         for step in range(was["version"], now.current):
-            for at, fields in enumerate(samples):
+            for index, fields in enumerate(samples):
                 with localcontext():
-                    samples[at] = now.lift_once(step, fields)
+                    samples[index] = now.lift_once(step, fields)
             first, second = (_native.with_sorted_sets(encode, fields) for fields in samples[1:])
             if first != second:
                 return f"{now.steps[step][0]} gives different results for the same fields"
@@ -224,21 +230,23 @@ def _invention(
     the new class.
 
     A key of the result is invented if the new class lacks it, an upcaster's code has it as a string
-    (`written`), and the old data did not have it already (`stored`, or `nested` for inner classes).
+    (`spelled_out`), and the old data did not have it already (`old_fields`, or for inner classes
+    `old_nested_fields`).
     """
     steps = range(was["version"], now.current)
-    written = {
+    spelled_out = {
         text for step in steps for text in strings_in(cast(Any, now.steps[step][1]).__code__)
     }.difference(allowed)
     for variant in _distinct_variants(old, was, VARIANTS).values():
-        fields = _record(old, was, variant, 0)
-        stored = {*fields}
-        nested = {f["name"] for c in old["classes"].values() for f in c["fields"]}
+        fields = _sample_record(old, was, variant, 0)
+        old_fields = {*fields}
+        old_nested_fields = {f["name"] for c in old["classes"].values() for f in c["fields"]}
         with localcontext(), suppress(UpcastFailed):  # It need not cope with a sample.
             for step in steps:
                 fields = now.lift_once(step, fields)
             for owner, names, name in _unknown_keys(new, record, record["name"], fields, 0):
-                if name in written and name not in (stored if owner == record["name"] else nested):
+                existing = old_fields if owner == record["name"] else old_nested_fields
+                if name in spelled_out and name not in existing:
                     return now.invention(was["version"], name, owner, names)
     return ""
 
@@ -250,7 +258,9 @@ def _unknown_keys(
     types = {name: field["type"] for field in record["fields"] for name in names_of(field)}
     for name, value in fields.items():
         if name in types:
-            for inner, found in _objects(schema, types[name], value) if depth < DEPTH_MAX else ():
+            if depth >= DEPTH_MAX:
+                continue
+            for inner, found in _objects(schema, types[name], value):
                 shown = inner.partition("~")[0]
                 yield from _unknown_keys(schema, schema["classes"][inner], shown, found, depth + 1)
         elif name != TAG:
@@ -264,25 +274,25 @@ def _objects(schema: Schema, type_: Any, value: Any) -> Iterator[tuple[str, dict
     is_map = value.__class__ is dict
     is_array = value.__class__ in (list, tuple)
     for kind, inner in options:
-        parts: Iterable[tuple[Any, Any]] = ()
+        children: Iterable[tuple[Any, Any]] = ()
         if kind == "class" and is_map:
             if not is_tagged or value.get(TAG) == inner.partition("~")[0]:
                 yield inner, value
         elif kind == "dict" and is_map:
-            parts = ((inner[1], item) for item in value.values())
+            children = ((inner[1], item) for item in value.values())
         elif kind == "tuple" and is_array:
-            parts = zip(inner, value, strict=False)
+            children = zip(inner, value, strict=False)
         elif kind in ("list", "sequence", "set", "frozenset") and is_array:
-            parts = ((inner, item) for item in value)
-        for part in parts:
-            yield from _objects(schema, *part)
+            children = ((inner, item) for item in value)
+        for child_type, child in children:
+            yield from _objects(schema, child_type, child)
 
 
 def samples_of(old: Schema, was: Schema) -> Iterator[Fields]:
     """Yield made-up objects of an old class."""
     variants = max([VARIANTS, *map(len, old["enums"].values())])  # Each member gets its turn.
     for variant in _distinct_variants(old, was, variants).values():
-        yield _record(old, was, variant, 0)
+        yield _sample_record(old, was, variant, 0)
 
 
 def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[Any, Any]]:
@@ -307,8 +317,11 @@ def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
 def upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
     """Yield (table, id, was, now) for each class that the new build upcasts. A class whose
     upcasters get real objects instead of plain values is left out, since samples have none."""
-    found = _all_upcast_classes(old, new)
-    return (each for each in found if not _gets_objects(new, *each[:3]))
+    return (
+        (table, id, was, now)
+        for table, id, was, now in _all_upcast_classes(old, new)
+        if not _gets_objects(new, table, id, was)
+    )
 
 
 def _gets_objects(new: App, table: str, id: str, was: Schema) -> bool:
@@ -331,7 +344,7 @@ def _repeating_step(
 ) -> tuple[str, object] | None:
     """Return the name and the function of an upcaster that repeats a Decimal's text, or None."""
     for variant in variants:
-        fields = _record(schema, was, variant, 0)
+        fields = _sample_record(schema, was, variant, 0)
         with suppress(UpcastFailed):  # It need not cope with a sample.
             for step in range(was["version"], now.current):
                 fields = now.lift_once(step, fields)
@@ -345,11 +358,13 @@ def _comparing_step(
 ) -> tuple[str, object] | None:
     """Return the name and the function of an upcaster that orders a Decimal's text, or None."""
     for variant in variants:
-        fields = _record(schema, was, variant, 0)
+        fields = _sample_record(schema, was, variant, 0)
         for step in range(was["version"], now.current):
             # The fields that `@upcast(types=...)` names arrive with their real types.
             typed = getattr(now.steps[step][1], "__converts__", ())
-            watched = {n: each if n in typed else _watched(each) for n, each in fields.items()}
+            watched = {
+                name: value if name in typed else _watched(value) for name, value in fields.items()
+            }
             try:
                 now.lift_once(step, watched)
                 fields = now.lift_once(step, fields)
@@ -372,10 +387,10 @@ def _watched(value: Any, depth: int = 0) -> Any:
 def _distinct_variants(schema: Schema, record: Schema, count: int) -> dict[str, int]:
     """Map the text of each distinct sample to one variant that gives it. An upcaster may be slow,
     so equal samples are tried only once."""
-    return {repr(_record(schema, record, variant, 0)): variant for variant in range(count)}
+    return {repr(_sample_record(schema, record, variant, 0)): variant for variant in range(count)}
 
 
-def _record(schema: Schema, record: Schema, variant: int, depth: int) -> dict[str, Any]:
+def _sample_record(schema: Schema, record: Schema, variant: int, depth: int) -> dict[str, Any]:
     """Make a sample of the class that `record` describes."""
     fields = record["fields"]
     return {field["name"]: _sample(schema, field["type"], variant, depth + 1) for field in fields}
@@ -407,7 +422,7 @@ def _sample(schema: Schema, type_: Any, variant: int, depth: int) -> object:
             return choice([*schema["enums"][inner].values()])
         case "class":
             fields = (
-                _record(schema, schema["classes"][inner], variant, depth)
+                _sample_record(schema, schema["classes"][inner], variant, depth)
                 if depth < DEPTH_MAX
                 else {}
             )

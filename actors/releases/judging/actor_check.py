@@ -68,14 +68,15 @@ class ActorCheck:
     def converts(self) -> bool:
         """Whether `examine` returns actors of the new class."""
         is_changed = self.old.version != self.new.version or bool(self.change.renames)
-        return is_changed or self._compares or self.graphs.is_needed or bool(self._restored)
+        return is_changed or self._checks_loading or self.graphs.is_needed or bool(self._restored)
 
     @property
     def _restored(self) -> RestoredFields:
+        """The fields that the inverses of migrations have refilled for a rollback, by actor."""
         return self.builds.way_back.undone.fields.get(self.old.id, {})
 
     @property
-    def _compares(self) -> bool:
+    def _checks_loading(self) -> bool:
         return self.loading is not None and self.loading.is_needed
 
     @property
@@ -130,6 +131,7 @@ class ActorCheck:
             if result is not None:
                 passed[key] = result
         if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
+            # Give every value in the converted actors its declared type, or raise if one has none.
             adoption.adopt_decoded(self.builds.new, self.new, _without(passed, checked))
         # Actors that the upcasters have left as they were go into the fingerprint, which lets a
         # rollback without inverses tell that it is still safe.
@@ -141,12 +143,14 @@ class ActorCheck:
         """Take actors back to an older version, and record what that loses. Each step is done for
         the whole batch, since the steps need different builds loaded, and switching takes time."""
         inverse = ActorInverse(self.old, self.new, self.change, self._restored)
-        for key in batch if self.keys else ():
-            assert self.keys is not None
-            self.findings.add(key, self.keys.problems_of(key))
+        if self.keys:
+            for key in batch:
+                self.findings.add(key, self.keys.problems_of(key))
         with self.builds.converting_back():
-            inverted = self._map(batch, lambda key: inverse.invert(batch[key]))
-        passed = self._map(inverted, lambda key: inverse.load(key, batch[key], inverted[key]))
+            inverted = self._convert_each(batch, lambda key: inverse.invert(batch[key]))
+        passed = self._convert_each(
+            inverted, lambda key: inverse.load(key, batch[key], inverted[key])
+        )
         adoption.adopt_decoded(self.builds.new, self.new, passed)
         with self.builds.converting_back():
             for key, converted in passed.items():
@@ -155,7 +159,7 @@ class ActorCheck:
                 self.examples |= losses
         return passed
 
-    def _map(self, batch: Instances, convert: Callable[[bytes], Any]) -> Instances:
+    def _convert_each(self, batch: Instances, convert: Callable[[bytes], Any]) -> Instances:
         """Return the result for each key. An actor for which `convert` raises is unreadable."""
         results = Instances()
         for key in batch:
@@ -239,9 +243,11 @@ class ActorCheck:
         restored = {name: decode_any(body) for name, body in self._restored.get(key, {}).items()}
         if restored:
             # A field that the inverse of a migration has refilled is no problem.
-            owner = self.change.root.old.name, self.change.root.new.name
+            own_names = self.change.root.old.name, self.change.root.new.name
             problems = {
-                each for each in problems if not (each.owner in owner and each.name in restored)
+                problem
+                for problem in problems
+                if problem.owner not in own_names or problem.name not in restored
             }
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance, self.old)
@@ -249,13 +255,14 @@ class ActorCheck:
         # decoded only to see what else loading changes, and only if its decoder would not raise.
         is_harmed = not all(problem.is_loss for problem in problems)
         is_readable = not any(problem.harm in DECODER_HARMS for problem in problems)
-        if not self.converts or (is_harmed and not (self._compares and is_readable)):
+        is_worth_decoding = not is_harmed or (self._checks_loading and is_readable)
+        if not self.converts or not is_worth_decoding:
             self.findings.add(key, problems)
             return None if is_harmed else instance
         body = encode(instance)
         if self.change.has_integers_to_restore:
             body = encode(self.change.with_integers(decode_any(body)))
-        if renamer := renamer_for(self.old.cls):
+        if renamer := renamer_for(self.old.cls):  # A rollback may have to undo renames.
             body = encode(renamer.renamed(decode_any(body), self.change.names_in_new_build))
         if restored:
             body = encode(decode_any(body) | restored)

@@ -35,6 +35,7 @@ class ActorInverse:
     older: ActorType
     change: ClassChange
     restored: RestoredFields
+    """The fields that the inverses of migrations have refilled, by the actor's key."""
 
     def invert(self, instance: object) -> Any:
         """Run the inverses, with the newer build loaded. Raises UpcastFailed."""
@@ -66,6 +67,7 @@ class ActorInverse:
         return dict(problems_of(differences(instance, again, self.newer.graph_codec.shapes)))
 
     def _is_graph(self, instance: object) -> bool:
+        """Tell whether an actor is converted as a graph of objects, and not as plain fields."""
         graph_codec = self.newer.graph_codec
         is_for_all = (
             graph_codec.takes_all_of(self.older.version) or self.older.graph_codec.is_always
@@ -85,7 +87,8 @@ def lowered(stored: Fields, newer: Versions, older: Versions, change: ClassChang
     given = {*stored}
     fields = decode_any(encode(newer.lower(older.current, stored)))
     known = {name for field in change.root.new.body["fields"] for name in names_of(field)}
-    for name in fields.keys() - known - given - newer.fields:
+    invented = fields.keys() - known - given - newer.fields
+    for name in invented:
         raise UpcastFailed(
             f"an inverse in {newer.name} writes {name!r}, which version {older.current} lacks"
         )

@@ -123,9 +123,9 @@ class BuildPair:
     def inverted_messages(self) -> set[int]:
         """The message classes whose inverses in the old build lead to the new build's version."""
         old, new = self.old, self.new
-        shared = (
-            old.versions.keys() & new.messages.keys() if self.rules.conversions_inverted else ()
-        )
+        if not self.rules.conversions_inverted:
+            return set()
+        shared = old.versions.keys() & new.messages.keys()
         return {
             id
             for id in shared

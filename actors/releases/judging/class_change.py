@@ -50,8 +50,9 @@ class ClassChange(TypeChanges):
         return _record_with_integers(self.root, stored)
 
     def names_in_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
-        """Return the names under which the new build reads a field. The method's signature is that
-        of a `Naming`."""
+        """Return the names under which the new build reads a field of the old class `cls`. `names`
+        has the field's current name, and then its former ones. A renamer calls this method
+        (codec/former_names.py)."""
         return sorted(self.renames.get((cls.__name__, names[0]), names[:1]))
 
     def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
@@ -96,11 +97,11 @@ class ClassChange(TypeChanges):
         """Return whether an upcaster's result has lost the value that was stored under `name`.
         `new_names` has all names of that field in the new class. A value that equals the new
         default is not lost."""
-        for returned in new_names:
-            if returned in result:
+        for new_name in new_names:
+            if new_name in result:
                 # If the value was stored under a former name, and the upcaster returns another
                 # value under the new name, it has overwritten the stored value.
-                if returned == name or is_same(value, result[returned]):
+                if new_name == name or is_same(value, result[new_name]):
                     return False
                 break
         return not self.root.new.is_default(new_names[0], as_stored(value))
@@ -150,7 +151,8 @@ def _in_value(choices: list[Choice], value: Any) -> Iterator[Problem]:
     if choice.record:
         yield from _in_record(choice.record, value)
     elif choice.items:
-        for item in value.items() if dict in choice.plain_classes else value:
+        items = value.items() if dict in choice.plain_classes else value
+        for item in items:
             yield from _in_value(choice.items, item)
     elif choice.positions:
         for position, item in zip(choice.positions, value, strict=False):

@@ -54,6 +54,7 @@ class GraphCheck:
 
     @cached_property
     def _takes_all(self) -> bool:
+        """Whether every actor of this type is converted as a graph, whatever it holds."""
         return self.new.graph_codec.takes_all_of(self.old.version)
 
     @property
@@ -71,12 +72,16 @@ class GraphCheck:
     ) -> Result:
         """Convert an actor, or raise if the new build cannot read it. `restored` has the fields
         that the inverse of a migration has assigned."""
-        old, new = self.old.graph_codec, self.new.graph_codec
+        old_codec, new_codec = self.old.graph_codec, self.new.graph_codec
         if restored:
-            converted, loading = new.take_back(instance, old, old.invert(instance, new), restored)
+            converted, loading = new_codec.take_back(
+                instance, old_codec, old_codec.invert(instance, new_codec), restored
+            )
         else:
             repair = restore_integers if change.restores_integers else None
-            converted, loading = new.take_over(instance, old, repair)
+            converted, loading = new_codec.take_over(instance, old_codec, repair)
+        # `loading` is the record of this conversion. `was_early` says that the actor comes from a
+        # copy that was made while the release was prepared (early_copy.py).
         is_checked = loading.was_early and not any(map(_is_validated, loading.declared_classes))
         if not is_checked:
             self._check_hooks(converted)
@@ -92,6 +97,7 @@ class GraphCheck:
         """Yield the problems in the fields that an upcaster got and returned as plain values. They
         are judged by their schemas, as in an ordinary actor. The losses of the actor's own fields
         are known already, and are left out."""
+        # `replaced` has those fields as they were stored, and `decoded` as they were returned.
         if loading.replaced or loading.decoded:
             for problem in change.problems_after(loading.replaced, [loading.decoded]):
                 if not (problem.is_loss and problem.owner == change.root.old.name):
@@ -128,14 +134,16 @@ class GraphCheck:
         owner, declared = loss.cls.__name__, self.declared
         full_names = {f"{base.__name__}.{loss.name}" for base in loss.cls.__mro__}
         steps = range(self.old.version, self.new.version)
-        upcast = tuple(self.new.versions.class_upcast_from(step) or self.new.cls for step in steps)
-        is_upcast = issubclass(loss.cls, upcast)
+        upcast_classes = tuple(
+            self.new.versions.class_upcast_from(step) or self.new.cls for step in steps
+        )
+        is_upcast = issubclass(loss.cls, upcast_classes)
         # `drops` may name the attribute with its class or a base, and without one if an upcaster
         # gets this very class. `removed` counts only for an attribute that the class no longer has.
-        is_named = not declared.drops.isdisjoint(
-            {*full_names, loss.name} if is_upcast else full_names
-        )
-        is_named |= not loss.is_left_out and not declared.removed.isdisjoint(full_names)
+        droppable_names = {*full_names, loss.name} if is_upcast else full_names
+        is_dropped = any(name in declared.drops for name in droppable_names)
+        is_removed = any(name in declared.removed for name in full_names)
+        is_named = is_dropped or (is_removed and not loss.is_left_out)
         declaration = removal_of(f"{owner}.{loss.name}", self.new_schema)
         if is_upcast:
             declaration = f'@upcast(..., drops=["{loss.name}"]) in {self.new.name}'
@@ -152,6 +160,8 @@ class GraphCheck:
             moving += f", which then needs version={step + 1}"
         renaming = f'App(..., renamed={{"{owner}.{loss.name}": "its_new_name"}})'
         alternative = f"if it was renamed, write {renaming}; if it is a property now, {moving}"
+        # An object can keep an unnamed attribute if it has a `__dict__` (a nonzero offset), and no
+        # property hides that name.
         is_hidden = isinstance(kinds.class_default(loss.cls, loss.name), property)
         can_be_kept = bool(loss.cls.__dictoffset__) and not (is_hidden or loss.is_left_out)
         return evolve(problem, alternative=alternative, can_be_kept=can_be_kept)

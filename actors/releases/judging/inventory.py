@@ -113,6 +113,8 @@ class Part:
 
 
 def _taken_by(schema: Schema, *kinds: str) -> set[int]:
+    """Return the messages that a method of one of these kinds takes: "handler" for a command, or
+    "on_timer" for a timer. Migrations are left out."""
     return {
         int(id)
         for id, message in schema["messages"].items()
@@ -152,6 +154,8 @@ def _effect_and_result_classes(schema: Schema) -> set[int]:
     """Return the effects and their possible results. A schema does not say which class is an
     effect's result, so any that could be one counts."""
     effects = effect_classes(schema)
+    # A reply of a plain type travels in a *box*, a generated class called `<method>:reply`. A class
+    # that is no box, and that no method takes, could be any effect's result.
     boxes = {schema["messages"][str(id)]["name"] + ":reply" for id in effects}
     results = {
         int(id)

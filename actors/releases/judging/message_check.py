@@ -61,7 +61,7 @@ class MessageCheck:
             return part.harms | {Harm.DROPPED}
         return part.harms
 
-    def _counts_misfits(self, part: Part) -> bool:
+    def _counts_unreadable_events(self, part: Part) -> bool:
         """Return whether this part holds events, and an event that its new class cannot decode
         counts as a problem."""
         builds = self.builds
@@ -89,33 +89,41 @@ class MessageCheck:
         been given up, which has UNREADABLE_VERSION."""
         builds = self.builds
         changed = builds.changed["message"]
-        compares = builds.compares_values and Harm.CHANGED in harms
-        if part.is_empty(self.state) or not (changed or compares):
+        finds_changes = builds.compares_values and Harm.CHANGED in harms
+        if part.is_empty(self.state) or not (changed or finds_changes):
             return
-        held = part.classes(builds.old_classes.schema) - builds.inverted_messages
-        suspects = {id for id in held & changed if self._may_harm(id, harms)}
-        if compares:
-            suspects.update(filter(self._may_change, held))
-        elif self._counts_misfits(part):
-            suspects.update(filter(self._may_misfit, held & changed))
+        possible = part.classes(builds.old_classes.schema) - builds.inverted_messages
+        suspects = {id for id in possible & changed if self._may_harm(id, harms)}
+        if finds_changes:
+            suspects.update(filter(self._may_change, possible))
+        elif self._counts_unreadable_events(part):
+            suspects.update(filter(self._may_fail_to_decode, possible & changed))
             harms |= {Harm.UNREADABLE}
         if not suspects:
             return
         problems_of = lru_cache(REMEMBERED_MAX)(partial(self._problems_of, part))
-        are_kept = self._shortcut_for(suspects - changed)
+        load_unchanged = self._unchanged_test_for(suspects - changed)
         for thing, messages in part.items(self.state, suspects):
-            if are_kept(messages):
+            if load_unchanged(messages):
                 continue
             if any(message.version == UNREADABLE_VERSION for message in messages):
                 continue
             messages = [message for message in messages if message.id in suspects]
             if builds.compares_values and part.rewrite is not None:
+                # Judge what the active build reads, without the fields that it already ignores.
                 messages = map(self._rewrites.as_meant, messages)
-            found = map(problems_of, messages)
-            if problems := {problem for each in found for problem in each if problem.harm in harms}:
+            problems = {
+                problem
+                for message in messages
+                for problem in problems_of(message)
+                if problem.harm in harms
+            }
+            if problems:
                 yield thing, problems
 
     def _may_harm(self, id: int, harms: frozenset[Harm]) -> bool:
+        """Return whether the schemas show that a message of this class could suffer one of these
+        harms. Other versions may bring an upcaster, which can fail or leave a field out."""
         change = self._change_of(id)
         if change is None:
             return Harm.UNREADABLE in harms
@@ -133,7 +141,7 @@ class MessageCheck:
         is_suspect = id in builds.changed["message"] or builds.may_load_differently("message", id)
         return is_suspect and self._change_of(id) is not None and self._loading(id).is_needed
 
-    def _may_misfit(self, id: int) -> bool:
+    def _may_fail_to_decode(self, id: int) -> bool:
         """Return whether an event's changed class could fail to decode it. It is no problem if the
         new build lacks the class altogether."""
         change = self._change_of(id)
@@ -194,10 +202,13 @@ class MessageCheck:
             # exception is a timer on which an upcaster fails: the conversion upcasts every timer,
             # so that timer has to be removed.
             is_stuck = part is TIMERS and results is None and change.declared.is_upcast
-            is_excused = builds.compares_values and not (is_stuck or self._is_readable_now(message))
-            if stored is None or is_excused:
+            if builds.compares_values and not is_stuck and not self._is_readable_now(message):
+                return set()
+            if stored is None:
                 return set()
             problems = change.problems(stored)
+            # Report the error itself, unless a problem of the types already explains it. A mere
+            # loss raises no error, and an upcaster may have failed for any reason.
             if change.declared.is_upcast or all(problem.is_loss for problem in problems):
                 reason = self._first_errors.setdefault(message.id, str(error))
                 name = change.root.old.name
@@ -216,14 +227,14 @@ class MessageCheck:
         self.examples = changes | self.examples
         return self._loading(message.id).combined(problems, changes)
 
-    def _shortcut_for(self, ids: set[int]) -> Callable[[list[Message]], bool]:
+    def _unchanged_test_for(self, ids: set[int]) -> Callable[[list[Message]], bool]:
         """Make a quick test of whether messages load exactly as they were stored. It serves the
         classes that have a hook and are otherwise unchanged. Every release has to test those, while
         clients wait."""
         decoders = {id: self._loading(id).decoder for id in ids}
         versions = self.builds.old.versions
 
-        def are_kept(messages: list[Message]) -> bool:
+        def load_unchanged(messages: list[Message]) -> bool:
             for id, version, body in messages:
                 if id not in decoders or (version is not None and version != versions.get(id, 0)):
                     return False
@@ -234,7 +245,7 @@ class MessageCheck:
                     return False
             return True
 
-        return are_kept
+        return load_unchanged
 
     def _is_readable_now(self, message: Message) -> bool:
         try:
@@ -274,6 +285,7 @@ class MessageCheck:
         )
 
     def _version_of(self, message: Message) -> int:
+        """Return the version in which a message was written."""
         active = self.builds.old.versions.get(message.id, 0)
         return active if message.version is None else message.version
 
@@ -298,6 +310,7 @@ class MessageCheck:
         versions = message_versions(self.builds.new.messages[message.id])
         between: list[Fields] = []
         last = versions.lift(version, fields, removed=change.droppable, between=between)
+        # Leave out the results of the upcasters that the active build already had.
         known_steps = change.root.old.body["version"] - version
         return [*between[known_steps:], last]
 
@@ -310,7 +323,9 @@ def name_of_method(taken: Schema, old: Schema, new: Schema, removed: frozenset[s
     heir = new["actors"].get(str(taken["actor"]))
     if "keyless" in actor or method in removed:
         return method
-    return actor["name"] if heir is None else f"{heir['name']}.{method.rpartition('.')[2]}"
+    if heir is None:  # The whole class is gone.
+        return actor["name"]
+    return f"{heir['name']}.{method.rpartition('.')[2]}"
 
 
 def _receiver(message: dict[str, Any]) -> tuple[int, bool] | None:

@@ -64,7 +64,9 @@ class MessageInverses:
 
     def harmed(self, part: Part) -> Iterator[tuple[Any, set[Problem]]]:
         """Yield the things in a part that would lose a value, or that an inverse cannot convert."""
-        for each in self.inverted if part.rewrite else ():
+        if not part.rewrite:
+            return  # A message that clients read keeps its version instead of being harmed.
+        for each in self.inverted:
             if each.problems and each.part.noun == part.noun:
                 yield each.thing, each.problems
 
@@ -95,10 +97,9 @@ class MessageInverses:
 
     def warnings(self) -> Iterator[str]:
         """Yield a sentence about the events and answers that keep their newer version."""
-        left = (each for each in self.inverted if each.problems and each.part.replace)
-        for (noun, id), count in Counter(
-            (each.part.noun, each.stored[0].id) for each in left
-        ).items():
+        kept = (each for each in self.inverted if each.problems and each.part.replace)
+        counts = Counter((each.part.noun, each.stored[0].id) for each in kept)
+        for (noun, id), count in counts.items():
             yield (
                 f"The inverse of {self.builds.old.messages[id].__name__} would change "
                 f"{counted(count, noun)}. Those keep their version, which an older client cannot decode."
@@ -126,12 +127,12 @@ class MessageInverses:
         """Run the inverses on one message. Return the result, or None if they fail, and the
         problems."""
         newer, older, id = self.builds.old, self.builds.new, message.id
-        versions = message_versions(newer.messages[id])
+        newer_versions = message_versions(newer.messages[id])
         older_versions = message_versions(older.messages[id])
         try:
             stored = newer.decode(id, message.body, message.version)
             fields = decode_any(encode(stored))
-            fields = lowered(fields, versions, older_versions, self._change_of(id))
+            fields = lowered(fields, newer_versions, older_versions, self._change_of(id))
             converted = older.decode(id, encode(fields))
             body = encode(converted)
             if len(body) > max(len(message.body), outside_bytes_max(self.builds.rules)):
@@ -139,16 +140,18 @@ class MessageInverses:
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (an inverse or a validator may raise anything)
-            problem = Problem(versions.name, "", "cannot be taken back", Harm.UNREADABLE)
+            problem = Problem(newer_versions.name, "", "cannot be taken back", Harm.UNREADABLE)
             self.examples.setdefault(problem, str(error))
             return None, {problem}
         try:
-            again = newer.decode(id, encode(lifted(converted, older_versions.current, versions)))
-            losses = dict(problems_of(differences(stored, again, newer.shapes)))
+            round_tripped = newer.decode(
+                id, encode(lifted(converted, older_versions.current, newer_versions))
+            )
+            losses = dict(problems_of(differences(stored, round_tripped, newer.shapes)))
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (an upcaster may raise anything)
-            losses = failed_round_trip(versions.name, error)
+            losses = failed_round_trip(newer_versions.name, error)
         self.examples = losses | self.examples
         return Message(id, older_versions.current, body), {*losses}
 

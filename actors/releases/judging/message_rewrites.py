@@ -63,7 +63,9 @@ class MessageRewrites:
     def as_meant(self, message: Message) -> Message:
         """Return a message with exactly the fields that the active build reads in it."""
         rewriter = self._rewriter_for(message.id)
-        return (rewriter and _unless_unreadable(rewriter.as_meant, message)) or message
+        if rewriter is None:
+            return message
+        return _unless_unreadable(rewriter.as_meant, message) or message
 
     def plan(self, state: State) -> None:
         """Find the messages to rewrite in the state of the old build, without changing it."""
@@ -77,10 +79,12 @@ class MessageRewrites:
                     self._plan_replacements(part, state)
 
     def _plan_rewrites(self, part: Part, state: State) -> None:
-        rewritten = lru_cache(REMEMBERED_MAX)(self._rewritten)
+        cached_rewrite = lru_cache(REMEMBERED_MAX)(self._rewritten)
         suspects = set(filter(self._rewriter_for, part.classes(self.builds.old_classes.schema)))
-        for thing, messages in part.items(state, suspects) if suspects else ():
-            results = [rewritten(message) for message in messages]
+        if not suspects:
+            return
+        for thing, messages in part.items(state, suspects):
+            results = [cached_rewrite(message) for message in messages]
             if any(results):
                 self._planned.append((part, thing, results))
 
@@ -91,7 +95,9 @@ class MessageRewrites:
             for id in changed
             if (rewriter := self._rewriter_for(id)) and rewriter.lost_names
         }
-        for thing, (message,) in part.items(state, strippers) if strippers else ():
+        if not strippers:
+            return
+        for thing, (message,) in part.items(state, strippers):
             if stripped := strippers[message.id](message):
                 self._replaced.setdefault(part, []).append((thing, stripped))
 
@@ -117,6 +123,7 @@ class MessageRewrites:
         return self._rewriters[id]
 
     def _new_rewriter(self, id: int) -> _Rewriter | None:
+        """Make the rewriter of a message class, or return None if its messages need none."""
         builds = self.builds
         if id not in builds.old.messages or id not in builds.new.messages:
             return None
@@ -140,6 +147,7 @@ class _Rewriter:
 
     change: ClassChange
     removed_earlier: frozenset[str]
+    """The names that the active build lists as removed."""
     pins_defaults: bool
     """Whether a default changes, so that the old one has to be written into the messages."""
     bytes_max: int
@@ -182,7 +190,8 @@ class _Rewriter:
         # The active build reads those integers as the same numbers, so the meaning stays.
         if self.change.has_integers_to_restore:
             fields = self.change.with_integers(fields)
-            count += encode(fields) != message.body
+            if encode(fields) != message.body:
+                count += 1
         return Message(message.id, versions.current, encode(fields)) if count else message
 
     def rewritten(self, message: Message) -> Message | None:
@@ -241,18 +250,24 @@ class _Editor:
         self._finder = RecordFinder(root)
         # Classes are found by their key in the schema, and "" stands for the root.
         self._classes = {"": root} | {key: root.nested(key) for key in root.excerpt()["classes"]}
+        # Besides its fields, a record may have a union's tag, and a pydantic model's list of the
+        # fields that were given.
         self._known = {key: {TAG, GIVEN, *_names_in(each)} for key, each in self._classes.items()}
 
     def remove_unknown(self, fields: Fields, among: set[str] | None = None) -> int:
+        """Delete the fields that the class lacks, at any depth, or only those `among` these."""
         count = 0
         for key, record in self._records_in(fields):
             unknown = record.keys() - self._known[key]
-            for name in unknown if among is None else unknown & among:
+            if among is not None:
+                unknown &= among
+            for name in unknown:
                 del record[name]
                 count += 1
         return count
 
     def add_defaults(self, fields: Fields) -> int:
+        """Write the default of each missing field, under the oldest name, which messages use."""
         count = 0
         for key, record in self._records_in(fields):
             for names, default in self._defaults[key]:

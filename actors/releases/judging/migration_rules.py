@@ -68,12 +68,14 @@ class MigrationRules:
         self._new = builds.new
         self._is_rollback = builds.is_rollback
         self._is_rollout = builds.is_rollout
+        """Whether the switch comes from restarting the replicas with the new build."""
         self._rules = builds.rules
         # The active build lists something as removed that the new build does not, so it may be
         # coming back.
         self._undoes_a_removal = bool(builds.old.removed - builds.new.removed)
         self._state = state
         self._undone = builds.way_back.undone.names
+        """The migrations whose inverses have just run for this rollback."""
         self._returning = [name for name in self._new.migrations if self._returns(name)]
         self.pending = [name for name in self._new.migrations if self._runs(name)]
         """The migrations that are to run, in their order."""
@@ -85,22 +87,25 @@ class MigrationRules:
                 yield returning_fault(name)
         if self._is_rollback and self._is_rollout and self._undoes_a_removal:
             yield from self._ambiguous_returns()
-        # This is rule 5. The two loops after it are rules 4 and 3.
-        for name in () if self._is_rollback else self._old.inverses:
+        # Rule 5. A rollback is exempt, since it can run the inverse.
+        invertible = () if self._is_rollback else self._old.inverses
+        for name in invertible:
             if self._new.predates(self._old.migrations[name]) and self._rules.conversions_inverted:
                 yield (
                     f"it lacks the migration {name}, which has an inverse. If this is older code, run "
                     "that inverse with `leftfold upgrade --now --undo-migrations`; if you have deleted "
                     "the migration, list it in `past_migrations`"
                 )
-        for dependent, name in self._requirements():
+        for dependent, name in self._requirements():  # Rule 4.
             if reason := self._why_not_run(name):
                 yield f"{dependent} relies on the migration {name}, {reason}"
-        for name in self.pending:
+        for name in self.pending:  # Rule 3.
             yield from self._overtaking(name, self._state.jobs.unfinished_backfills())
 
     def faults_after(self, started: list[StoredJob]) -> Iterator[str]:
         """Yield the reasons to refuse the build, now that its migrations have started these jobs."""
+        # This is rule 3 within one release. A job has work to do if it has any actors to visit
+        # (`total`), or a final call (`then`).
         unfinished = [job for job in started if job.total or job.then]
         earlier = set[int]()
         for name in self.pending:
@@ -114,15 +119,16 @@ class MigrationRules:
         known = dict(known)
         for name in self._returning:
             for mark in MARKS:
-                known.pop(self._key(mark, name), None)
+                known.pop(self._mark_key(mark, name), None)
         for name in self.pending:
-            known.pop(self._key(INVERTED, name), None)
+            known.pop(self._mark_key(INVERTED, name), None)
         if not self._is_rollback:
             return known
         for name, route in self._old.migrations.items():
             if route.message_id not in self._new.messages and name not in self._new.past_migrations:
-                for mark in [INVERTED] if name in self._undone else [OUTDATED, UNDONE]:
-                    known[self._key(mark, name)] = AppliedMigration("", (), ())
+                marks = [INVERTED] if name in self._undone else [OUTDATED, UNDONE]
+                for mark in marks:
+                    known[self._mark_key(mark, name)] = AppliedMigration("", (), ())
         return known
 
     def _runs(self, name: str) -> bool:
@@ -142,11 +148,12 @@ class MigrationRules:
         # A rollback usually brings back a migration that the active build has merely deleted. That
         # is no return, unless it was itself rolled back.
         if self._is_rollback:
-            return self._has(UNDONE, name)
+            return self._has_mark(UNDONE, name)
         if self._id_of(name) in self._old.messages:
-            # The frozen judge has let it return without asking. It counts as returning only if its
-            # author now says what is to happen.
-            return self._has(OUTDATED, name) and self._options(name).after_rollback is not None
+            # The active build has the migration too, so normally it does not return. But the judge
+            # of older cluster versions (releases/frozen/) let it come back after a rollback, and
+            # left the OUTDATED mark. It returns once its author says what is to happen.
+            return self._has_mark(OUTDATED, name) and self._options(name).after_rollback is not None
         return True
 
     def _is_restored(self, name: str) -> bool:
@@ -179,6 +186,7 @@ class MigrationRules:
             if self._state.actors.get(id) and not actor.is_keyless
         ]
         if stored and not self._is_rollback:
+            # "it" is the new build, in the text of the refusal.
             yield from (("it", name) for name in new.past_migrations)
         for actor in stored:
             if actor.id in new.actor_types:
@@ -196,7 +204,7 @@ class MigrationRules:
                 "which this cluster has not run: first activate the release that brought it. If "
                 "that migration was wrong, correct it there, or leave its body empty"
             )
-        if self._has(OUTDATED, name):
+        if self._has_mark(OUTDATED, name):
             return (
                 "whose release was rolled back: first activate a release that has this "
                 'migration, marked with @migration(after_rollback="run") or "skip"'
@@ -247,10 +255,10 @@ class MigrationRules:
         on a cluster that was created after it."""
         return any(each in self._old.past_migrations for each in self._names_of(name))
 
-    def _has(self, mark: str, name: str) -> bool:
-        return self._key(mark, name) in self._state.migrations
+    def _has_mark(self, mark: str, name: str) -> bool:
+        return self._mark_key(mark, name) in self._state.migrations
 
-    def _key(self, mark: str, name: str) -> str:
+    def _mark_key(self, mark: str, name: str) -> str:
         return f"{mark} {self._id_of(name)}"
 
     def _options(self, name: str) -> MigrationMark:

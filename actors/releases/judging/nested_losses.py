@@ -6,6 +6,9 @@ field its default.
 
 An upcaster may also add, delete and reorder records, so a returned record cannot be matched with a
 stored one. Instead, the records of each class are counted before and after.
+
+A *record* is a nested object as a plain dict. A `class_key` is the name of its class in the schema,
+and a *pair* is the comparison of an old class with the new one that reads it (type_changes.py).
 """
 
 from collections.abc import Iterator
@@ -40,12 +43,16 @@ class NestedLosses:
             return
         returned = {name: as_stored(result[name]) for name in names if name not in untouched}
         after = self._new.records_in(returned)
-        if all(self._is_whole(key, keys) for key in after for keys in {*map(tuple, after[key])}):
+        if all(
+            self._is_whole(class_key, record_keys)
+            for class_key in after
+            for record_keys in {*map(tuple, after[class_key])}
+        ):
             return
         before = self._old.records_in({name: stored[name] for name in stored.keys() - untouched})
-        for key, records in after.items():
-            yield from self._discarded(key, before, records)
-            for pair in self._pairs_by_new_class.get(key, ()):
+        for class_key, records in after.items():
+            yield from self._discarded(class_key, before, records)
+            for pair in self._pairs_by_new_class.get(class_key, ()):
                 yield from _left_out(pair, before[pair.old.key], records)
 
     def _is_untouched(self, name: str, stored: Fields, result: Fields) -> bool:
@@ -53,28 +60,30 @@ class NestedLosses:
         is_safe = name in self._changes.root.fields and name not in self._changes.risky_fields
         return is_safe and name in stored and stored[name] == result[name]
 
-    def _is_whole(self, key: str, keys: tuple[str, ...]) -> bool:
+    def _is_whole(self, class_key: str, record_keys: tuple[str, ...]) -> bool:
         """Return whether a record with these keys has every field that stays, and no unknown
         key."""
-        if (key, keys) in self._whole_layouts:
+        if (class_key, record_keys) in self._whole_layouts:
             return True
-        pairs = self._pairs_by_new_class.get(key, ())
+        pairs = self._pairs_by_new_class.get(class_key, ())
         kept = (field.heir_names for pair in pairs for field in pair.fields.values())
-        has_all = all({*names}.intersection(keys) for names in kept if names)
-        if has_all and self._known_keys[key].issuperset(keys):
-            self._whole_layouts.add((key, keys))
-        return (key, keys) in self._whole_layouts
+        has_all = all({*names}.intersection(record_keys) for names in kept if names)
+        if has_all and self._known_keys[class_key].issuperset(record_keys):
+            self._whole_layouts.add((class_key, record_keys))
+        return (class_key, record_keys) in self._whole_layouts
 
-    def _discarded(self, key: str, before: Records, records: list[Fields]) -> Iterator[Problem]:
+    def _discarded(
+        self, class_key: str, before: Records, records: list[Fields]
+    ) -> Iterator[Problem]:
         """Yield a loss for each key in these records that the decoder would discard."""
-        pairs = self._pairs_by_new_class.get(key, [])
-        for name in set[str]().union(*records) - self._known_keys[key]:
+        pairs = self._pairs_by_new_class.get(class_key, [])
+        for name in set[str]().union(*records) - self._known_keys[class_key]:
             if fields := [pair.fields[name] for pair in pairs if name in pair.fields]:
                 yield from (field.loss for field in fields if _holds_value(field, name, records))
             # A stored message may still have a field that an earlier build has dropped.
             elif not any(name in each for pair in pairs for each in before[pair.old.key]):
                 root = self._changes.root
-                owner = root.new.nested(key)
+                owner = root.new.nested(class_key)
                 declared = self._changes.declared
                 place = Place(root.old, owner, owner, str(name), declared, Consent(), is_gone=True)
                 yield place.problem(UNKNOWN, Harm.DROPPED)
@@ -111,7 +120,9 @@ def _left_out(pair: Record, before: list[Fields], after: list[Fields]) -> Iterat
         if not field.heir_names:
             continue
         values = [each[name] for each in before if name in each]
-        having = sum(not each.keys().isdisjoint(field.heir_names) for each in after)
-        is_left_out = having < len(values) and len(after) - having > len(before) - len(values)
+        having_after = sum(not each.keys().isdisjoint(field.heir_names) for each in after)
+        lacking_before = len(before) - len(values)
+        lacking_after = len(after) - having_after
+        is_left_out = having_after < len(values) and lacking_after > lacking_before
         if is_left_out and not all(pair.new.is_default(field.heir_names[0], v) for v in values):
             yield field.place.problem(LEFT_OUT, Harm.DROPPED)

@@ -155,7 +155,9 @@ class StoredClass:
         classes: Schema = {}
         enums: Schema = {}
         for kind, inner, limits in map(split_type, self._types()):
-            if enum := inner if kind == "enum" else limits.get("members"):
+            # The limit "members" names an enum whose values are tuples (fields/tuple_enums.py).
+            enum = inner if kind == "enum" else limits.get("members")
+            if enum:
                 enums[enum] = self.schema["enums"][enum]
             elif kind == "class":
                 classes[inner] = self.schema["classes"][inner]

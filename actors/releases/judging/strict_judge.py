@@ -22,7 +22,15 @@ Some names recur:
 - A `Part` is one kind of stored message, such as the pending timers, and a *thing* is one item of
   it (inventory.py). To *give up* a thing is to make sure that nothing decodes it again.
 - A class's *heir* is the new build's class with the same id.
-- `compares_values` is the rule that begins with cluster version 11.
+- `compares_values` is the rule that begins with cluster version 11. The *cluster version* fixes
+  leftfold's own behavior, so that an old log replays as it first ran.
+- `old` is the active build, and `new` the incoming one. `_is_older` says that `new` is evidently
+  earlier code, as in a rollback, so that no remedy may advise editing it.
+- `pending` lists the migrations that this release is to run.
+- A *preparation* examines the actors ahead of the release, in slices, to shorten its pause.
+
+`judge` is the main routine. The sections after it find the faults of whole classes, and the
+obstacles in actors, in messages and in timers. `_losses_or_refusal` makes the decision.
 
 The invariant: the verdict depends only on the two builds' declarations and on the stored values, so
 every replica and every replay reaches the same one.
@@ -108,11 +116,14 @@ class StrictJudge:
             for id, actor in sorted(self.old.actor_types.items())
             if id not in self.new.actor_types and not actor.is_keyless
         }
+        """The actor classes that the new build lacks. A keyless class stores no actors."""
         self._migrations = MigrationRules(builds, state)
         self._messages = MessageCheck(builds, state)
         self._former_events = FormerEvents(builds.old_classes, builds.new_classes, self.new, state)
         self._given_up: list[str] = []
+        """A description of what is given up without consent, for the verdict."""
         self._give_ups: list[GiveUp] = []
+        """The things that the verdict gives up, each with the function that does so."""
 
     @property
     def pending(self) -> list[str]:
@@ -127,18 +138,20 @@ class StrictJudge:
         checks: dict[int, ActorCheck] = {}
         builds = self._builds
         for id in self._shared_types:
-            before = self.old.actor_types[id]
-            after = self.new.actor_types[id]
-            keys = KeyCheck.between(before, after, by_name=builds.compares_values)
-            declared = Declarations.of(builds.removed, after.versions, before.version)
-            graphs = GraphCheck(before, after, declared, builds.new_classes.schema)
-            is_changed = id in builds.changed["actor"] or keys or graphs.is_needed
+            old_actor = self.old.actor_types[id]
+            new_actor = self.new.actor_types[id]
+            key_check = KeyCheck.between(old_actor, new_actor, by_name=builds.compares_values)
+            declared = Declarations.of(builds.removed, new_actor.versions, old_actor.version)
+            graph_check = GraphCheck(old_actor, new_actor, declared, builds.new_classes.schema)
+            is_changed = id in builds.changed["actor"] or key_check or graph_check.is_needed
             if is_changed or builds.may_load_differently("actor", id):
                 change = builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
                 loading = LoadCheck(change, self._is_rollback) if builds.compares_values else None
-                check = ActorCheck(before, after, builds, change, keys, rewritten, loading, graphs)
-                if change.risks or check.converts or keys:
+                check = ActorCheck(
+                    old_actor, new_actor, builds, change, key_check, rewritten, loading, graph_check
+                )
+                if change.risks or check.converts or key_check:
                     checks[id] = check
         return checks
 
@@ -202,11 +215,11 @@ class StrictJudge:
         faults += self._faults_of_versions()
         # The conversion would find broken indexes, but a refused build never gets that far. So look
         # for them now, and let the refusal list everything.
-        if self._builds.compares_values and (faults or not self._can_overcome(obstacles)):
+        if self._builds.compares_values and (faults or not self._consent_covers(obstacles)):
             faults += self._broken_indexes() if broken_indexes is None else broken_indexes
-        dropped += self._overcome(obstacles, faults)
+        dropped += self._losses_or_refusal(obstacles, faults)
         if dropped:
-            dropped += self._not_restored
+            dropped += self._removal_cautions
         return Verdict(self.plan(), converted, dropped, self._given_up, self._give_ups)
 
     def judge_code(self) -> None:
@@ -221,13 +234,13 @@ class StrictJudge:
         problems = (each for check in self.checks.values() for each in check.findings.holders)
         # Word the obstacles only if they will refuse the build. That takes a pass over their
         # actors, and a preparation calls this after each slice.
-        if faults or not (self.may_drop and all(map(self._is_tolerable, problems))):
-            self._overcome(list(self._actor_obstacles()), faults)
+        if faults or not self.may_drop or not all(map(self._is_tolerable, problems)):
+            self._losses_or_refusal(list(self._actor_obstacles()), faults)
 
     def _faults(self) -> list[str]:
-        classes = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
+        class_faults = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
         return [
-            *classes,
+            *class_faults,
             *self._unawaited_effects(),
             *self._migrations.faults(),
             *self._zone_faults,
@@ -241,22 +254,23 @@ class StrictJudge:
     def _broken_indexes(self) -> Iterator[str]:
         for id in self._shared_types:
             if not self._fault_of_class(id):
-                actors = self.old.actor_types[id], self.new.actor_types[id]
+                actor = self.old.actor_types[id]
+                heir = self.new.actor_types[id]
                 with self.converting():
-                    faults = list(broken_indexes(*actors, self.state, self._builds.rules))
+                    faults = list(broken_indexes(actor, heir, self.state, self._builds.rules))
                 yield from faults
 
     def judge_migrations(self, run: MigrationRun) -> list[str]:
         started = [output for output in run.outputs if isinstance(output, StoredJob)]
         _refuse_for(list(self._migrations.faults_after(started)))
-        return self._overcome(list(self._unconverted_timers(run.outputs)))
+        return self._losses_or_refusal(list(self._unconverted_timers(run.outputs)))
 
     def plan(self) -> Plan:
         builds = self._builds
         harmed = self._messages.harmed(TIMERS)
         unreadable = [timer for timer, problems in harmed if not self._can_run(problems)]
         schemas = builds.old_classes.schema, builds.new_classes.schema
-        # Under the later rule, message_rewrites.py takes the lost fields out.
+        # Under `compares_values`, message_rewrites.py takes the lost fields out.
         to_strip = None if builds.compares_values else schemas
         return Plan(unreadable, self._missing_types, to_strip, self._messages.inverses.plan())
 
@@ -282,18 +296,20 @@ class StrictJudge:
             yield from drops_of_actors(self.old.actor_types[id].name, check.findings.holders)
         yield from drops_of_messages(self._messages)
 
-    def _overcome(self, obstacles: list[Obstacle], faults: Collection[str] = ()) -> list[str]:
+    def _losses_or_refusal(
+        self, obstacles: list[Obstacle], faults: Collection[str] = ()
+    ) -> list[str]:
         """Return the losses that the operator's consent covers. Raise BuildRefused for a fault, or
         for any obstacle that it does not cover."""
-        if self._can_overcome(obstacles):
+        if self._consent_covers(obstacles):
             _refuse_for([*faults])
             return [each.problem for each in obstacles]
         if self.may_drop:
             obstacles = [each for each in obstacles if not each.can_be_dropped]
         options = self._builds.way_back.options if self._is_older else ""
-        raise refusal_for(obstacles, faults, self._not_restored, going_back=options)
+        raise refusal_for(obstacles, faults, self._removal_cautions, going_back=options)
 
-    def _can_overcome(self, obstacles: list[Obstacle]) -> bool:
+    def _consent_covers(self, obstacles: list[Obstacle]) -> bool:
         return all(self.may_drop and each.can_be_dropped for each in obstacles)
 
     def _is_tolerable(self, problem: Problem) -> bool:
@@ -301,7 +317,7 @@ class StrictJudge:
         return problem.is_loss or (self._is_rollback and problem.harm is Harm.CHANGED)
 
     @cached_property
-    def _not_restored(self) -> list[str]:
+    def _removal_cautions(self) -> list[str]:
         """A caution for a rollback that drops values, if the release has removed anything. The
         release's migration may have moved values from the removed fields into those that the
         rollback now drops, and nothing moves them back."""
@@ -340,13 +356,13 @@ class StrictJudge:
                 remedy = "delete them, with commands or in the @inverse of a migration"
             actors = counted(len(instances), "actor")
             fault = f"it lacks the class {actor.name}, which has {actors}: {remedy}"
-            return "; ".join([fault, *self._not_restored])
+            return "; ".join([fault, *self._removal_cautions])
         if heir.key is not actor.key:
             remedy = "" if self._is_older else f": {KEY_REMEDY}"
             return f"it changes the type of the keys of {actor.name}{remedy}"
         is_lowered = heir.version < actor.version and not self._builds.inverts_actor(id)
         if is_lowered and id not in self.state.fingerprints:
-            return self._version_has_risen(id)
+            return self._lower_version_fault(id)
         if heir.versions.oldest > actor.version:
             return (
                 f"the actors of {actor.name} have version {actor.version}, which it no longer "
@@ -355,7 +371,7 @@ class StrictJudge:
             )
         return ""
 
-    def _version_has_risen(self, id: int) -> str:
+    def _lower_version_fault(self, id: int) -> str:
         actor = self.old.actor_types[id]
         cause = f"an upcaster or a command has written actors of version {actor.version}"
         if self.state.fingerprints.get(id) == UNKNOWN_FINGERPRINT:
@@ -368,12 +384,14 @@ class StrictJudge:
         )
 
     def _unawaited_effects(self) -> Iterator[str]:
-        gone = self.old.results_lost_in(self.new)
-        pending = EFFECTS.items(self.state, {id for _, id in gone}) if gone else ()
+        """Yield a fault for each class of pending effects whose results the new build has no
+        method for. A `result_key` is an actor type and an effect's message id."""
+        unhandled = self.old.results_lost_in(self.new)
+        pending = EFFECTS.items(self.state, {id for _, id in unhandled}) if unhandled else ()
         counts = Counter((timer.actor_type, messages[0].id) for timer, messages in pending)
-        for waiting in sorted(gone & counts.keys()):
-            route = self.old.results[waiting]
-            effects = counted(counts[waiting], "pending effect")
+        for result_key in sorted(unhandled & counts.keys()):
+            route = self.old.results[result_key]
+            effects = counted(counts[result_key], "pending effect")
             name = route.message.__qualname__
             remedy = "keep the class and the method until `leftfold effects` lists none"
             if self._is_older:
@@ -393,9 +411,9 @@ class StrictJudge:
         for id, check in self.checks.items():
             findings = check.findings
             is_lowered = self.new.actor_types[id].version < self.old.actor_types[id].version
-            is_written = findings.fingerprint != self.state.fingerprints.get(id)
-            if is_lowered and findings.hashes and is_written:
-                yield self._version_has_risen(id)
+            has_changed = findings.fingerprint != self.state.fingerprints.get(id)
+            if is_lowered and findings.hashes and has_changed:
+                yield self._lower_version_fault(id)
 
     def _actor_obstacles(self) -> Iterator[Obstacle]:
         for id, check in self.checks.items():
@@ -455,7 +473,12 @@ class StrictJudge:
         return Obstacle(sentence, remedy, self._is_tolerable(problem), is_change)
 
     def _fingerprints(self) -> Iterator[tuple[int, int]]:
-        """Yield the items of `State.fingerprints` for the new build."""
+        """Yield the items of `State.fingerprints` for the new build.
+
+        A *fingerprint* is a hash of all actors of a class, by which a rollback can tell that they
+        still have their old values (findings.py). A class gets one only if its version rises and
+        the upcasters have changed no actor, in which case each actor has an entry in `hashes`.
+        """
         in_quarantine = {actor_type for actor_type, _ in self.state.quarantined}
         for id, check in self.checks.items():
             if self.new.actor_types[id].version <= self.old.actor_types[id].version:
@@ -468,11 +491,17 @@ class StrictJudge:
     # Messages
 
     def _message_obstacles(self) -> Iterator[Obstacle]:
-        yield from self._obstacles_in(TIMERS, self._timers_to_name())
+        """Yield the obstacles in the stored messages, and record which things are to be given up.
+
+        A part's *stake* says what a harmed thing means for the release. A SPARE thing is given up
+        without asking, an OWED one only with consent, and one that is UNDER_WAY never.
+        """
+        yield from self._obstacles_in(TIMERS, self._timers_needing_declarations())
         # Use the newer of the two builds' rules, so that a rollback protects what the outgoing
         # build has promised.
-        both = self._builds.rules, rules_of(self.state.build)
-        for part in parts_at_stake(max(both, key=lambda rules: rules.version)):
+        both_rules = self._builds.rules, rules_of(self.state.build)
+        newer_rules = max(both_rules, key=lambda rules: rules.version)
+        for part in parts_at_stake(newer_rules):
             if part is TIMERS:
                 continue
             harmed = list(self._unsettled(part))
@@ -480,22 +509,30 @@ class StrictJudge:
                 yield from self._event_key_obstacles(part)
                 with self.converting():
                     harmed += self._former_events.misread(part, besides=harmed)
-            self._give_up(part, (each for each in harmed if self._gives_up(part, each[1])))
+            lost = (
+                (thing, problems)
+                for thing, problems in harmed
+                if self._must_give_up(part, problems)
+            )
+            self._plan_giving_up(part, lost)
             obstacles = self._obstacles_in(part, harmed)
             if part.stake is Stake.SPARE:
                 self._given_up += (each.problem for each in obstacles)
             else:
                 yield from obstacles
 
-    def _give_up(self, part: Part, harmed: Iterable[Harmed]) -> None:
+    def _plan_giving_up(self, part: Part, harmed: Iterable[Harmed]) -> None:
         if part.give_up is not None:
             self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
-    def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
+    def _must_give_up(self, part: Part, problems: set[Problem]) -> bool:
         """Tell whether a thing with these problems is given up.
 
-        A given-up effect or a dropped result survives whatever a pending one would. Work that is
-        owed also survives if a rollback only changes or rounds its values.
+        - An effect that a worker gave up, or a dropped result, may yet be retried. It is kept with
+          any problem that an operator could accept in a pending effect.
+        - A thing in a SPARE part is given up for any problem.
+        - Any other thing is kept if a rollback only changes its values, either by loading them or
+          because an inverse cannot restore them exactly (IRREVERSIBLE).
         """
         if part in (GIVEN_UP_EFFECTS, DROPPED_RESULTS):
             return not all(map(self._is_tolerable, problems))
@@ -507,17 +544,19 @@ class StrictJudge:
     def _unsettled(self, part: Part) -> Iterator[Harmed]:
         """Yield the things in a part that have problems which no declaration settles."""
         for thing, problems in self._messages.harmed(part):
-            if left := {each for each in problems if not (each.is_named and _can_name(each, part))}:
-                yield thing, left
+            settled = {each for each in problems if each.is_named and _is_declarable(each, part)}
+            if unsettled := problems - settled:
+                yield thing, unsettled
 
     def _event_key_obstacles(self, part: Part) -> Iterator[Obstacle]:
         harms = self._messages.harms_to(part)
         harmed = list(events_with_harmed_keys(self.old, self.new, self.state, part, harms))
-        self._give_up(part, harmed)
+        self._plan_giving_up(part, harmed)
         remedy = f"keep the type of the key until no such {part.noun} is left"
         return self._obstacles_in(evolve(part, remedy=remedy), harmed)
 
     def _obstacles_in(self, part: Part, harmed: Iterable[Harmed]) -> Iterator[Obstacle]:
+        """Yield an obstacle for each distinct problem, with the number of things that have it."""
         counts = Counter(problem for _, problems in harmed for problem in problems)
         for problem, count in sorted(counts.items()):
             if self._is_older:
@@ -529,7 +568,7 @@ class StrictJudge:
             elif problem.harm is Harm.CHANGED:
                 remedy = f"{leaving_alone(problem)}, or wait until no such {part.noun} is left"
             else:
-                remedy = declaring(problem) if _can_name(problem, part) else part.remedy
+                remedy = declaring(problem) if _is_declarable(problem, part) else part.remedy
             can_be_dropped = self._is_tolerable(problem) or part.stake is not Stake.UNDER_WAY
             sentence = holding(problem, count, part.noun)
             if example := self._messages.examples.get(problem):
@@ -544,14 +583,17 @@ class StrictJudge:
 
     # Timers
 
-    def _timers_to_name(self) -> Iterator[Harmed]:
+    def _timers_needing_declarations(self) -> Iterator[Harmed]:
         """Yield the problems that need a declaration, even if a migration takes their timers."""
         for timer, problems in self._unsettled(TIMERS):
             yield timer, {problem for problem in problems if problem.declaration}
 
     def _unconverted_timers(self, outputs: Iterable[Output]) -> Iterator[Obstacle]:
-        """Yield the problems that no declaration settles, for the timers that the migrations with
-        these outputs have left."""
+        """Yield the obstacles in the timers that the migrations have not dealt with.
+
+        Only the problems that nothing can declare count here. `outputs` is what the migrations have
+        done: a timer is no obstacle if they have cancelled it, or deleted its actor.
+        """
         cancelled = set[tuple[object, int, bytes]]()
         deleted = set[tuple[int, bytes]]()
         for output in outputs:
@@ -579,7 +621,7 @@ def _refuse_for(faults: list[str]) -> None:
         raise BuildRefused("; ".join(faults))
 
 
-def _can_name(problem: Problem, part: Part) -> bool:
+def _is_declarable(problem: Problem, part: Part) -> bool:
     """Return whether a declaration settles this problem in this part of the state."""
     if not problem.declaration:
         return False
@@ -587,6 +629,6 @@ def _can_name(problem: Problem, part: Part) -> bool:
     # operator.
     if not problem.name:
         return part is TIMERS
-    # In the spare parts, only an upcaster can settle a lost field: a retry refuses an unknown
+    # In the SPARE parts, only an upcaster can settle a lost field: a retry refuses an unknown
     # field, and a stored answer would show a default in its place.
     return problem.is_upcast or part.stake is not Stake.SPARE

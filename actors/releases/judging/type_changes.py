@@ -23,16 +23,28 @@ field and the Harm, and says whether the build has declared it.
 Bounds, validators and hooks are left to the new class's decoder. It refuses a value loudly, or else
 load_check.py notices if it changes one.
 
-The tree is built by three functions that call each other. `_compare_fields` pairs the fields of a
-class with their heirs. `_compare_types` pairs each alternative of a field's type with the new type
-that would read it, its *reader*. `_compare_alternative` compares one such pair, and goes on into
-its items or fields. If an upcaster runs, it may put a value anywhere, so `_compare_reshaped` and
-`_compare_moved` compare the value with the places where it could end up.
+Three functions that call each other build the tree:
 
-`was` and `now` describe a field in the old and the new schema. `split_type` splits a type into its
-kind, such as "list", its arguments (`inner`), and its limits, which include the names in a
-NamedTuple. For the new type, the code calls the first two `other` and `others`. A suffix as in
-"Line~2" tells classes of the same name apart. As a test, `bool` harms all but empty or zero values.
+1. `_compare_fields` pairs the fields of a class with their heirs.
+2. `_compare_types` pairs each alternative of a field's type with the new type that would read it,
+   its *reader*.
+3. `_compare_alternative` compares one such pair, and goes on into its items or fields.
+
+An *upcaster* is the app's function that converts a stored object for a new version of its class.
+If one runs, two things change. A value without a reader may be fine, since the upcaster may reshape
+it (`_compare_reshaped`). And the upcaster may put a value into any new field, so the value is
+compared with each type in which it could end up (`_compare_moved`).
+
+Terms from other files:
+
+- A `Place` (always called `where`) is one stored field, together with what the new build has
+  declared about it. `where.problem` makes a Problem of that field.
+- A `Consent` says whether an upcaster has declared that it drops or reinterprets a field. It also
+  covers everything inside that field, so it is passed down the tree. `Consent()` allows nothing.
+- `Was` is the annotation that lists a field's former names. A schema has them under the key "was".
+- `split_type` splits a type into its kind, such as "list", its arguments (`inner`), and its
+  limits, such as "ge". The limits also have a NamedTuple's field names, under "names".
+- A suffix as in "Line~2" tells classes of the same name apart.
 """
 
 from collections.abc import Callable, Iterator
@@ -95,7 +107,11 @@ Test = tuple[Problem, Callable[[Any], bool]]
 """A problem, and a function that says whether a value has it."""
 Verdict = tuple[Harm, Callable[[Any], bool]] | None
 """The harm that a change of type does, and a test for the values that it harms. It is None if no
-value is harmed."""
+value is harmed.
+
+UNREADABLE means that the new decoder may raise, so an upcaster is free to repair the value: if it
+fails to, the error shows that. MISREAD means that no error would follow, so the build has to
+declare the change."""
 
 
 @define(eq=False)
@@ -108,7 +124,9 @@ class Choice:
     """The tag that tells this class from the others in a union of several classes."""
     tests: list[Test] = Factory(list[Test])
     becomes_integer: bool = False
+    """Whether a rollback turns this Decimal or float back into an int (whole_numbers.py)."""
     record: Record | None = None
+    """The comparison of the fields, if this alternative is a class."""
     items: list[Choice] = Factory(list["Choice"])
     """The type of all items, if this is a collection. The items of a dict are pairs."""
     positions: list[list[Choice]] = Factory(list[list["Choice"]])
@@ -159,7 +177,9 @@ class TypeChanges:
         whole numbers may become integers (whole_numbers.py)."""
         self.risks: set[Problem] = set()
         self.misplaced: set[Problem] = set()
-        """The risks that an item of a NamedTuple, or a value that is moved, gets another name."""
+        """The risks that a value keeps its bytes but is read under another name: a NamedTuple's
+        item whose position now belongs to another field, or an enum's member that an upcaster may
+        move to an enum in which its value names another member."""
         self.lossy: set[Problem] = set()
         """The risks that duplicates are merged, or that an integer is rounded."""
         self.retypes = False
@@ -178,6 +198,8 @@ class TypeChanges:
         self._old = old
         self._new = new
         self._records: dict[tuple[str, str, Consent], Record] = {}
+        """The nested classes that have been compared, by old class, new class and consent. The
+        consent is part of the key since it decides whether a problem counts as declared."""
         self.root = Record(old, new)
         self._compare_fields(self.root, Consent())
         self.risky_fields = [
@@ -195,72 +217,84 @@ class TypeChanges:
         """The comparisons of the classes inside this class."""
         return [*self._records.values()]
 
-    def _risk(self, problem: Problem) -> Problem:
+    def _note_risk(self, problem: Problem) -> Problem:
         self.risks.add(problem)
         return problem
 
     def _compare_fields(self, record: Record, consent: Consent) -> None:
+        """Fill in a record: pair each old field with its heir, and note the new fields that a
+        stored object would have to supply."""
         heirs = heirs_of(record.old.body, record.new.body)
         added = [field for field in record.new.body["fields"] if field not in heirs.values()]
-        for was in record.old.body["fields"]:
+        for old_field in record.old.body["fields"]:
             # If a new field has a name from the old field's `Was`, a rename is being rolled back.
-            reverted = [field for field in added if field["name"] in was.get("was", ())]
-            if reverted and was["name"] not in heirs:
-                heirs[was["name"]] = reverted[0]
+            reverted = [field for field in added if field["name"] in old_field.get("was", ())]
+            if reverted and old_field["name"] not in heirs:
+                heirs[old_field["name"]] = reverted[0]
                 added.remove(reverted[0])
-        for was in record.old.body["fields"]:
-            where = Place(self._old, record.old, record.new, was["name"], self.declared, consent)
-            if now := heirs.get(was["name"]):
-                field = self._kept_field(was, now, where)
+        for old_field in record.old.body["fields"]:
+            where = Place(
+                self._old, record.old, record.new, old_field["name"], self.declared, consent
+            )
+            if new_field := heirs.get(old_field["name"]):
+                field = self._kept_field(old_field, new_field, where)
                 # A stored message may be older than the field, and so lack it.
-                if was["default"] and self._old.is_message:
-                    self._note_if_required(record, now)
+                if old_field["default"] and self._old.is_message:
+                    self._note_if_required(record, new_field)
             else:
-                field = self._gone_field(was, added, evolve(where, is_gone=True))
-            record.fields |= dict.fromkeys(names_of(was), field)
-        for now in added:
-            self._note_if_required(record, now)
+                field = self._gone_field(old_field, added, evolve(where, is_gone=True))
+            record.fields |= dict.fromkeys(names_of(old_field), field)
+        for new_field in added:
+            self._note_if_required(record, new_field)
 
     def _note_if_required(self, record: Record, field: Schema) -> None:
         if not field["default"]:
             problem = Problem(record.new.name, field["name"], REQUIRED, Harm.UNREADABLE)
-            record.required.append(self._risk(problem))
+            record.required.append(self._note_risk(problem))
         elif self._refuses_draws and record.new.draws_default(field["name"]):
             problem = Problem(record.new.name, field["name"], DRAWN, Harm.UNREADABLE)
-            record.required.append(self._risk(problem))
+            record.required.append(self._note_risk(problem))
 
-    def _kept_field(self, was: Schema, now: Schema, where: Place) -> Field:
+    def _kept_field(self, old_field: Schema, new_field: Schema, where: Place) -> Field:
         """Compare a field with its heir. The heir may not read the name under which values are
         stored. That is a risk in a message or under an upcaster. In any other actor it is recorded
         in `renames`."""
-        stored_name = names_of(was)[-1] if self._old.is_message else was["name"]
+        # An actor is written with a field's current name. A message is written with the oldest
+        # name, which `names_of` lists last.
+        stored_name = names_of(old_field)[-1] if self._old.is_message else old_field["name"]
         change = f"is stored as {stored_name!r}, {UNLISTED}"
-        field = Field(where, where.problem(change, Harm.MISREAD), names_of(now))
-        field.choices = self._compare_types(was["type"], now["type"], where)
+        field = Field(where, where.problem(change, Harm.MISREAD), names_of(new_field))
+        field.choices = self._compare_types(old_field["type"], new_field["type"], where)
         if stored_name in field.heir_names:
             return field
         if self._old.is_message or self.declared.is_upcast:
-            self._risk(field.loss)
+            self._note_risk(field.loss)
         else:
-            self.renames.setdefault((where.old.name, was["name"]), set()).add(now["name"])
+            renamed_field = where.old.name, old_field["name"]
+            self.renames.setdefault(renamed_field, set()).add(new_field["name"])
             field.heir_names.append(stored_name)
         return field
 
-    def _gone_field(self, was: Schema, added: list[Schema], where: Place) -> Field:
-        is_replaced = any(now["type"] == was["type"] for now in added)
-        field = Field(
-            where, self._risk(where.problem(GONE, Harm.REPLACED if is_replaced else Harm.DROPPED))
+    def _gone_field(self, old_field: Schema, added: list[Schema], where: Place) -> Field:
+        """Describe an old field that has no heir. `added` has the new fields that read no old one.
+        An upcaster may move the values into any of those, so their types are compared too."""
+        is_replaced = any(new_field["type"] == old_field["type"] for new_field in added)
+        harm = Harm.REPLACED if is_replaced else Harm.DROPPED
+        field = Field(where, self._note_risk(where.problem(GONE, harm)))
+        new_numbers = {kind for new_field in added for kind in _numbers_in(new_field["type"])}
+        self.retypings.update(product(_numbers_in(old_field["type"]), new_numbers))
+        old_classes = set(_classes_in(old_field["type"]))
+        has_new_home = any(
+            old_classes <= set(_classes_in(new_field["type"])) for new_field in added
         )
-        new_numbers = {kind for now in added for kind in _numbers_in(now["type"])}
-        self.retypings.update(product(_numbers_in(was["type"]), new_numbers))
-        inside = set(_classes_in(was["type"]))
-        has_new_home = any(inside <= set(_classes_in(now["type"])) for now in added)
-        if inside and has_new_home and self.declared.is_upcast:
-            # An upcaster may move its values to a new field, in which they mean something else.
-            field.choices = self._compare_types(was["type"], was["type"], where)
+        if old_classes and has_new_home and self.declared.is_upcast:
+            # An upcaster may move the values to a new field with classes or enums of the same
+            # names, whose definitions may have changed. So the type is compared with itself: the
+            # first argument is looked up in the old schema, and the second in the new one.
+            field.choices = self._compare_types(old_field["type"], old_field["type"], where)
         if self._by_name and self.declared.is_upcast:
-            field.choices = field.choices or self._choices_for(was["type"])
-            self._compare_moved(field.choices, was["type"], where, {})
+            field.choices = field.choices or self._choices_for(old_field["type"])
+            self._compare_moved(field.choices, old_field["type"], where, {})
         return field
 
     def _choices_for(self, old: Type) -> list[Choice]:
@@ -268,50 +302,51 @@ class TypeChanges:
         schema = self._old.schema
         is_tagged = _count_classes(schema, old) > 1
         choices: list[Choice] = []
-        for written in alternatives(schema, old):
-            kind, inner, _ = split_type(written)
+        for old_alternative in alternatives(schema, old):
+            kind, inner, _ = split_type(old_alternative)
             tag = inner.partition("~")[0] if kind == "class" and is_tagged else None
-            choices.append(Choice(_plain_classes(schema, written), tag))
+            choices.append(Choice(_plain_classes(schema, old_alternative), tag))
         return choices
 
     def _compare_types(self, old: Type, new: Type, where: Place) -> list[Choice]:
         """Compare a field's old type with its new one, and return the old type's choices with their
         tests."""
 
-        def changed(harm: Harm) -> Problem:
+        def note_risk(harm: Harm) -> Problem:
             change = f"was {text_of(old)} and is now {text_of(new)}"
-            return self._risk(where.problem(change, harm))
+            return self._note_risk(where.problem(change, harm))
 
         pairs = list(FieldComparison(self._old.schema, self._new.schema).pairs(old, new))
-        old_classes = _count_classes(self._old.schema, old)
-        new_classes = _count_classes(self._new.schema, new)
+        old_class_count = _count_classes(self._old.schema, old)
+        new_class_count = _count_classes(self._new.schema, new)
         choices = self._choices_for(old)
-        for choice, written in zip(choices, alternatives(self._old.schema, old), strict=True):
-            kind, _, _ = split_type(written)
-            reader = next((reader for each, reader in pairs if each == written), None)
+        old_alternatives = alternatives(self._old.schema, old)
+        for choice, old_alternative in zip(choices, old_alternatives, strict=True):
+            kind, _, _ = split_type(old_alternative)
+            reader = next((reader for paired, reader in pairs if paired == old_alternative), None)
             # A record was stored without a tag, and the new type is a union that needs one.
-            lacks_tag = kind == "class" and old_classes == 1 < new_classes
+            lacks_tag = kind == "class" and old_class_count == 1 and new_class_count > 1
             if reader is not None and not lacks_tag:
-                verdict = self._compare_alternative(choice, written, reader, where)
+                verdict = self._compare_alternative(choice, old_alternative, reader, where)
             elif self.declared.is_upcast:
-                verdict = self._compare_reshaped(choice, written, new, where)
+                verdict = self._compare_reshaped(choice, old_alternative, new, where)
             elif kind in WIDENED and self.restores_integers and self._allows_int(new):
                 choice.becomes_integer = self.has_integers_to_restore = True
                 verdict = Harm.UNREADABLE, is_no_integer
-            elif kind == "class" and new_classes == 1:
+            elif kind == "class" and new_class_count == 1:
                 # The decoder of a single class ignores the tag, and would read any member of the
                 # old union as that class.
                 verdict = Harm.MISREAD, _always
-            elif new == "any" and is_message(self._new.cls) and not _is_plain_data(written):
+            elif new == "any" and is_message(self._new.cls) and not _is_plain_data(old_alternative):
                 verdict = Harm.MISREAD, _always  # A Decimal would become its text.
             else:
                 verdict = Harm.UNREADABLE, _always
             if verdict:
                 harm, test = verdict
-                choice.tests.append((changed(harm), test))
+                choice.tests.append((note_risk(harm), test))
                 self.retypes = True
                 if test in (_has_duplicates, _is_rounded):
-                    self.lossy.add(changed(harm))
+                    self.lossy.add(note_risk(harm))
         return choices
 
     def _allows_int(self, new: Type) -> bool:
@@ -322,53 +357,71 @@ class TypeChanges:
         reshape it, as from `Line` to `list[Line]`. The classes inside it are compared with the new
         classes of the same names, so that no field is lost on the way."""
         self.retypings.update(product(_numbers_in(old), _numbers_in(new)))
-        inside = set(_classes_in(old))
-        if inside <= set(_classes_in(new)):
+        old_classes = set(_classes_in(old))
+        if old_classes <= set(_classes_in(new)):
+            # `old` is passed twice, since its classes are looked up once in each schema.
             self._compare_alternative(choice, old, old, where)
-        elif any(kind == "class" for kind, _ in inside):
-            return Harm.MISREAD, bool
+        elif any(kind == "class" for kind, _ in old_classes):
+            # The type holds records, but not all of its classes and enums have a namesake to be
+            # compared with, so a lost field could go unnoticed.
+            return Harm.MISREAD, bool  # As a test, `bool` flags all but empty values.
         if self._by_name:
             self._compare_moved([choice], old, where, {})
+        # No value can be read as it is stored. This risk does not count against an object that the
+        # upcaster has repaired (`problems_after` in class_change.py).
         return Harm.UNREADABLE, _always
 
     def _compare_moved(
         self, choices: list[Choice], old: Type, where: Place, seen: dict[str, Record]
     ) -> None:
         """Add tests for values that an upcaster may move into a record or out of one, where an enum
-        or a NamedTuple would give them other names."""
+        or a NamedTuple would give them other names.
 
-        def part(inner: Type, known: list[Choice]) -> list[Choice]:
-            inside = known or self._choices_for(inner)
-            self._compare_moved(inside, inner, where, seen)
-            return inside
+        This goes through the type `old` at all depths, and compares each enum and NamedTuple in it
+        with those that could now hold its values (new_homes.py). It changes `choices` in place,
+        and fills in only the branches of the tree that are still missing. `seen` has the records
+        that it has made, since a class may contain itself.
+        """
 
-        for choice, written in zip(choices, alternatives(self._old.schema, old), strict=True):
-            kind, inner, limits = split_type(written)
+        def compare_inner(inner: Type, known: list[Choice]) -> list[Choice]:
+            """Do the same for an item's type. Return its choices: the `known` ones, or new ones."""
+            inner_choices = known or self._choices_for(inner)
+            self._compare_moved(inner_choices, inner, where, seen)
+            return inner_choices
+
+        old_alternatives = alternatives(self._old.schema, old)
+        for choice, old_alternative in zip(choices, old_alternatives, strict=True):
+            kind, inner, limits = split_type(old_alternative)
             if kind == "enum" and not choice.tests:
-                for home in self._new_homes.enums_for(inner):
-                    tests = list(self._compare_members(inner, home, where))
+                for new_enum in self._new_homes.enums_for(inner):
+                    tests = list(self._compare_members(inner, new_enum, where))
                     self.misplaced.update(problem for problem, _ in tests)
                     choice.tests += tests
             elif kind == "class" and not choice.record:
                 choice.record = seen.get(inner) or self._moved_record(inner, where, seen)
             elif kind == "dict":
-                choice.items = part({"tuple": inner}, choice.items)
+                choice.items = compare_inner({"tuple": inner}, choice.items)
             elif kind == "tuple":
                 known = choice.positions or [list[Choice]() for _ in inner]
-                choice.positions = [*map(part, inner, known)]
-                for names in self._new_homes.tuples_for(limits.get("names", [])):
-                    choice.tests += self._compare_names(limits["names"], names, where)
+                choice.positions = [
+                    compare_inner(item_type, item_choices)
+                    for item_type, item_choices in zip(inner, known, strict=False)
+                ]
+                for new_names in self._new_homes.tuples_for(limits.get("names", [])):
+                    choice.tests += self._compare_names(limits["names"], new_names, where)
             elif kind in ARRAYS:
-                choice.items = part(inner, choice.items)
+                choice.items = compare_inner(inner, choice.items)
 
     def _moved_record(self, name: str, where: Place, seen: dict[str, Record]) -> Record:
+        """Make a record that only leads to the tests for the values inside a moved class. The class
+        has no counterpart, so it is paired with itself, and none of its fields counts as lost."""
         old = self._old.nested(name)
         record = seen[name] = Record(old, old)
-        for was in old.body["fields"]:
-            loss = Problem(old.name, was["name"], GONE, Harm.DROPPED, is_named=True)
-            field = Field(where, loss, names_of(was), self._choices_for(was["type"]))
-            self._compare_moved(field.choices, was["type"], where, seen)
-            record.fields |= dict.fromkeys(names_of(was), field)
+        for old_field in old.body["fields"]:
+            loss = Problem(old.name, old_field["name"], GONE, Harm.DROPPED, is_named=True)
+            field = Field(where, loss, names_of(old_field), self._choices_for(old_field["type"]))
+            self._compare_moved(field.choices, old_field["type"], where, seen)
+            record.fields |= dict.fromkeys(names_of(old_field), field)
         return record
 
     @cached_property
@@ -378,61 +431,69 @@ class TypeChanges:
     def _compare_names(self, old: list[str], new: list[str], where: Place) -> Iterator[Test]:
         """Yield a test for each position of a NamedTuple that gets another name, unless `Was`
         declares that rename in either build."""
-        for was, now in zip(old, new, strict=False):
+        for old_name, new_name in zip(old, new, strict=False):
             if (
-                was != now
-                and (now, was) not in self._new.build.former_names_in(new)
-                and (was, now) not in self._old.build.former_names_in(old)
+                old_name != new_name
+                and (new_name, old_name) not in self._new.build.former_names_in(new)
+                and (old_name, new_name) not in self._old.build.former_names_in(old)
             ):
-                change = f"would read its {was} as {now}, {BY_POSITION}"
-                problem = self._risk(where.problem(change, Harm.MISREAD))
+                change = f"would read its {old_name} as {new_name}, {BY_POSITION}"
+                problem = self._note_risk(where.problem(change, Harm.MISREAD))
                 self.misplaced.add(problem)
                 yield problem, _always
 
     def _compare_alternative(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
         """Compare one alternative with the new type that reads it. Fill in the choice's inner
         parts, and return the verdict on its own values."""
-        kind, inner, limits = split_type(old)
-        other, others, new_limits = split_type(new)
-        if kind == other == "class":
-            choice.record = self._record(inner, others, where.consent)
-        elif kind == other == "enum":
-            choice.tests += self._compare_members(inner, others, where)
-        # A message stores such a member by its value, which may change. The state stores its name,
-        # and needs no test.
-        elif "members" in limits and self._old.is_message:
+        old_kind, old_inner, old_limits = split_type(old)
+        new_kind, new_inner, new_limits = split_type(new)
+        if old_kind == new_kind == "class":
+            choice.record = self._record(old_inner, new_inner, where.consent)
+        elif old_kind == new_kind == "enum":
+            choice.tests += self._compare_members(old_inner, new_inner, where)
+        # The limit "members" marks an enum whose values are tuples (fields/tuple_enums.py). A
+        # message stores its members by their values, which may change. An actor stores them by
+        # name, and needs no test.
+        elif "members" in old_limits and self._old.is_message:
             if "members" not in new_limits:
                 return Harm.MISREAD, _always
             for problem, test in self._compare_members(
-                limits["members"], new_limits["members"], where
+                old_limits["members"], new_limits["members"], where
             ):
                 choice.tests.append((problem, lambda value, test=test: test(value_text(value))))
-        elif kind == other == "dict":
-            choice.items = self._compare_types({"tuple": inner}, {"tuple": others}, where)
-        elif kind in ARRAYS and other in ARRAYS:
+        elif old_kind == new_kind == "dict":
+            choice.items = self._compare_types({"tuple": old_inner}, {"tuple": new_inner}, where)
+        elif old_kind in ARRAYS and new_kind in ARRAYS:
             self._compare_items(choice, old, new, where)
-            if other in SETS and kind not in SETS:
+            # Test the array as a whole. The first harm that applies is the verdict. If none does,
+            # the limits are compared below.
+            if new_kind in SETS and old_kind not in SETS:
                 return Harm.MISREAD, _has_duplicates
-            if _moves_a_name(limits.get("names", []), new_limits.get("names", [])):
+            old_names = old_limits.get("names", [])
+            new_names = new_limits.get("names", [])
+            if _moves_a_name(old_names, new_names):
                 return Harm.MISREAD, _always
             if self._by_name:
-                names = limits.get("names", []), new_limits.get("names", [])
-                choice.tests += self._compare_names(*names, where)
-            loses_items = kind == other == "tuple" and len(others) < len(inner)
-            if loses_items and "names" in limits and self.declared.is_upcast:
+                choice.tests += self._compare_names(old_names, new_names, where)
+            # An upcaster could cut a NamedTuple short, and so drop a field without an error.
+            loses_items = old_kind == new_kind == "tuple" and len(new_inner) < len(old_inner)
+            if loses_items and "names" in old_limits and self.declared.is_upcast:
                 return Harm.MISREAD, _always
-            if other == "tuple" and (kind != other or len(inner) != len(others)):
-                least = new_limits.get("min_length", len(others))
-                return Harm.UNREADABLE, lambda items: not least <= len(items) <= len(others)
-        elif (kind, inner) != (other, others):
-            if {kind, other} <= NUMBERS:
-                choice.tests += self._compare_numbers((kind, other), where)
+            # A tuple reads only the arrays whose length fits it.
+            if new_kind == "tuple" and (old_kind != new_kind or len(old_inner) != len(new_inner)):
+                length_min = new_limits.get("min_length", len(new_inner))
+                return Harm.UNREADABLE, lambda items: not length_min <= len(items) <= len(new_inner)
+        elif (old_kind, old_inner) != (new_kind, new_inner):
+            if {old_kind, new_kind} <= NUMBERS:
+                choice.tests += self._compare_numbers((old_kind, new_kind), where)
             return self._compare_scalars(old, new)
-        if not within(limits, new_limits, kind):
+        if not within(old_limits, new_limits, old_kind):
             return Harm.UNREADABLE, _left_to_the_decoder
         return None
 
     def _compare_numbers(self, retyping: Retyping, where: Place) -> Iterator[Test]:
+        """Record a change of numeric type. Yield a test if it may hide a change of unit, as from
+        cents to euros (unit_changes.py)."""
         self.retypings.add(retyping)
         if retyping in self.declared.unit_changes:
             change = "was {} and is now {}, like a field of an upcast actor, but is not converted"
@@ -441,46 +502,57 @@ class TypeChanges:
                 f'if its unit stays the same, add "{self._new.name}" to `reinterprets` in the '
                 "actor's upcaster"
             )
-            # The test is `bool`, since zero is the same in any unit.
-            yield self._risk(evolve(problem, alternative=alternative)), bool
+            # The test is `bool`, which flags every number but zero. Zero is the same in any unit.
+            yield self._note_risk(evolve(problem, alternative=alternative)), bool
 
     def _compare_scalars(self, old: Type, new: Type) -> Verdict:
-        kind, _, old_limits = split_type(old)
-        other, _, limits = split_type(new)
+        """Return the verdict on a value that is read as another kind of type.
+
+        The verdict is None only if the new type takes every old value. A change that the
+        schemas cannot prove safe gets the test `_left_to_the_decoder`, which flags no value. The
+        risk then only says that the values may not fit, and that the decoder has to decide.
+        """
+        old_kind, _, old_limits = split_type(old)
+        new_kind, _, new_limits = split_type(new)
         is_text = _plain_classes(self._old.schema, old) == (str,)
         # A text spells out what it means, so it survives a change to or from an enum. A number does
         # not, and a class is not a dict.
-        if not is_text and not {kind, other}.isdisjoint(("enum", "class")):
+        has_enum_or_class = old_kind in ("enum", "class") or new_kind in ("enum", "class")
+        if has_enum_or_class and not is_text:
             return Harm.MISREAD, _always
-        if allowed := _constants(self._new.schema, new):
-            written = _constants(self._old.schema, old)
-            if written and all(value in allowed for value in written):
+        if new_values := _constants(self._new.schema, new):
+            old_values = _constants(self._old.schema, old)
+            if old_values and all(value in new_values for value in old_values):
                 return None
-            return Harm.UNREADABLE, lambda value: value not in allowed
-        if kind == "bytes":
+            return Harm.UNREADABLE, lambda value: value not in new_values
+        if old_kind == "bytes":
             return Harm.UNREADABLE, _left_to_the_decoder
-        if other == "float":
-            if within(old_limits, {"ge": -FLOAT_EXACT_MAX, "le": FLOAT_EXACT_MAX}, kind):
+        if new_kind == "float":
+            # Only an integer beyond 53 bits is rounded, and the old limits may rule that out.
+            if within(old_limits, {"ge": -FLOAT_EXACT_MAX, "le": FLOAT_EXACT_MAX}, old_kind):
                 return Harm.UNREADABLE, _left_to_the_decoder
             return Harm.MISREAD, _is_rounded
-        is_wider = (kind, other) in (("int", "Decimal"), ("literal", "int"))
-        is_wider |= is_text and other == "str" and kind != "SecretStr"
-        if is_wider and not limits:
+        is_wider = (old_kind, new_kind) in (("int", "Decimal"), ("literal", "int"))
+        # Dates, UUIDs and the like are stored as text, so `str` reads them all.
+        is_wider |= is_text and new_kind == "str" and old_kind != "SecretStr"
+        if is_wider and not new_limits:
             return None
         return Harm.UNREADABLE, _left_to_the_decoder
 
     def _compare_items(self, choice: Choice, old: Type, new: Type, where: Place) -> None:
-        kind, inner, _ = split_type(old)
-        other, others, _ = split_type(new)
-        if "tuple" not in (kind, other):
-            choice.items = self._compare_types(inner, others, where)
+        """Compare the items of two arrays. A tuple has a type for each position, and any other
+        array has one for all items, which is repeated if it is compared with a tuple."""
+        old_kind, old_inner, _ = split_type(old)
+        new_kind, new_inner, _ = split_type(new)
+        if "tuple" not in (old_kind, new_kind):
+            choice.items = self._compare_types(old_inner, new_inner, where)
             return
-        if kind != "tuple":
-            inner = [inner] * len(others)
-        elif other != "tuple":
-            others = [others] * len(inner)
-        for written, reader in zip(inner, others, strict=False):
-            choice.positions.append(self._compare_types(written, reader, where))
+        if old_kind != "tuple":
+            old_inner = [old_inner] * len(new_inner)
+        elif new_kind != "tuple":
+            new_inner = [new_inner] * len(old_inner)
+        for old_item, new_item in zip(old_inner, new_inner, strict=False):
+            choice.positions.append(self._compare_types(old_item, new_item, where))
 
     def _compare_members(self, old: str, new: str, where: Place) -> Iterator[Test]:
         """Yield a test for each member of an enum that the new enum lacks or would misread.
@@ -491,34 +563,32 @@ class TypeChanges:
         """
         old_members = self._old.schema["enums"][old]
         new_members = self._new.schema["enums"][new]
-        before = _names_by_value(old_members)
-        after = _names_by_value(new_members)
-        for value, names in before.items():
-            member = f"{old.partition('~')[0]}.{names[0]}"
-            keeps_name = not new_members.keys().isdisjoint(names)
-            if value not in after:
+        old_names_by_value = _names_by_value(old_members)
+        new_names_by_value = _names_by_value(new_members)
+        for value, old_names in old_names_by_value.items():
+            member = f"{old.partition('~')[0]}.{old_names[0]}"
+            keeps_name = any(name in new_members for name in old_names)
+            if value not in new_names_by_value:
                 change = f"can no longer hold {member} ({value!r})"
                 harm = Harm.MISREAD if keeps_name and self.declared.is_upcast else Harm.RETIRED
-            elif (
-                type(value) is str
-                and not keeps_name
-                and old_members.keys().isdisjoint(after[value])
-            ):
-                continue
-            elif {*names}.isdisjoint(after[value]):
-                change = f"would turn from {member} ({value!r}) into {after[value][0]}"
-                harm = Harm.MISREAD
             else:
-                continue
+                new_names = new_names_by_value[value]
+                is_same_member = any(name in new_names for name in old_names)
+                takes_old_name = any(name in old_members for name in new_names)
+                is_renamed_string = type(value) is str and not keeps_name and not takes_old_name
+                if is_same_member or is_renamed_string:
+                    continue
+                change = f"would turn from {member} ({value!r}) into {new_names[0]}"
+                harm = Harm.MISREAD
 
             def is_member(stored: Any, value: Any = value) -> bool:
                 # An unknown number may be a combination of flags. It may also be an unknown member
                 # of an ordinary enum, in an event of a build that was rolled back.
-                is_unknown = type(stored) is int and stored not in before
+                is_unknown = type(stored) is int and stored not in old_names_by_value
                 combines_flags = is_unknown and self._old.build.may_be_flags(old)
                 return stored == value or (combines_flags and bool(stored & value))
 
-            yield self._risk(where.problem(change, harm)), is_member
+            yield self._note_risk(where.problem(change, harm)), is_member
 
     def _record(self, old: str, new: str, consent: Consent) -> Record:
         key = old, new, consent
@@ -557,7 +627,7 @@ def _always(_: object) -> bool:
 
 
 def _left_to_the_decoder(_: object) -> bool:
-    """Harm no value. The risk is only noted, and the new class's decoder refuses the values that do
+    """Flag no value. The risk is only noted, and the new class's decoder refuses the values that do
     not fit."""
     return False
 

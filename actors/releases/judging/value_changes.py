@@ -93,8 +93,8 @@ class ValueComparison:
             before, after = self._in_order(kind, inner, before, after)
             yield _Difference(f"{_with_length(before)} to {_with_length(after)}")
         else:
-            for part in self._parts(kind, inner, before, after):
-                yield from self._compare(*part)
+            for item_type, item_before, item_after in self._parts(kind, inner, before, after):
+                yield from self._compare(item_type, item_before, item_after)
 
     def _parts(self, kind: str, inner: Any, before: Any, after: Any) -> Iterator[tuple[Any, ...]]:
         """Yield the type and the two values of each item in a container."""
@@ -181,8 +181,9 @@ class ValueComparison:
     def _shown(self, type_: Type, value: object) -> str:
         for kind, inner, _ in map(split_type, alternatives(self.root.schema, type_)):
             members: Schema = self.root.schema["enums"][inner] if kind == "enum" else {}
-            for name in (name for name, constant in members.items() if constant == value):
-                return f"{inner.partition('~')[0]}.{name}"
+            for name, constant in members.items():
+                if constant == value:
+                    return f"{inner.partition('~')[0]}.{name}"
         return shown(value)
 
 

@@ -53,6 +53,8 @@ def restore_integers(actor: object, shapes: Shapes) -> None:
 
 
 def _with_integers(value: Any, info: Info) -> Any:
+    """Return a value with its whole numbers restored. `info` is its type in the older build, or
+    None if it has no declared type."""
     if info is None:
         return value
     if type(value) in (Decimal, float):
@@ -69,6 +71,7 @@ def _with_integers(value: Any, info: Info) -> Any:
 
 
 def _number_for(number: Decimal | float, info: inspect.Type) -> object:
+    """Return the equal integer, if the type takes an int but not this number's class."""
     allowed = {type(each) for each in alternatives(info)}
     own = inspect.DecimalType if type(number) is Decimal else inspect.FloatType
     if inspect.IntType not in allowed or own in allowed:
@@ -93,5 +96,8 @@ def _refilled(container: Any, items: list[Any]) -> Any:
     if isinstance(container, frozenset):
         return frozenset(items)
     container.clear()
-    (container.update if isinstance(container, set) else container.extend)(items)
+    if isinstance(container, set):
+        container.update(items)
+    else:
+        container.extend(items)
     return container

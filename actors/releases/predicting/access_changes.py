@@ -10,6 +10,11 @@ audiences of events (`_of_events`), and the *decisions* inside handlers, which a
 the caller and their uses of `to=` (`_of_handlers`). `was` and `now` are a subject's records in the
 old and the new build. A record's `code` is a digest of the code behind it, or UNKNOWN if that code
 cannot be followed.
+
+A *page* is a browser, which reaches the app through its web server, and may use only what the app
+offers to pages (`Permission.web`). An event's audience is normally stored with the event when it is
+emitted. With `audience="current"` (`Permission.current`), none is stored: the class's guard is
+asked whenever someone reads the event, so a change to the guard affects past events too.
 """
 
 from collections import defaultdict
@@ -60,8 +65,9 @@ CORRECTIONS = "Access widens: operators may now change values and call internal 
 def widenings_between(old: App, new: App, state: State, *, is_return: bool = False) -> list[str]:
     """Return the `widenings` between two Apps that have the ids of this state.
 
-    `is_return` is for predicting a round trip: `new` is still active, will be replaced by `old` for
-    a while, and then comes back. It may emit more events before it is replaced.
+    `is_return` is for predicting the second half of a round trip. The cluster runs `new` now, will
+    switch to `old`, and then back to `new`. The result describes that switch back. By then, `new`
+    may have emitted events that the state does not show yet.
     """
     recorded = state.first_events.actor_types()
     emitting = {id for id, actor in new.actor_types.items() if actor.audience.is_current}
@@ -87,7 +93,10 @@ def widenings(saved: Schema, app: App) -> list[str]:
         f"Access {verb} for {', '.join(sorted(names))}: {what}."
         for (verb, what), names in subjects.items()
     ]
-    return [*sorted(sentences), *[CORRECTIONS] * (app.corrections and not old.corrections)]
+    sentences.sort()
+    if app.corrections and not old.corrections:
+        sentences.append(CORRECTIONS)
+    return sentences
 
 
 def _of_calls(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
@@ -106,12 +115,15 @@ def _of_calls(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Chang
         yield from ((name, change) for change in changes)
 
 
-def _of_new(now: Permission, own: Guard | None, actor: ActorType, app: App) -> Iterator[Change]:
+def _of_new(
+    now: Permission, own_guard: Guard | None, actor: ActorType, app: App
+) -> Iterator[Change]:
     """Yield the changes for a new method or event. It gives clients nothing unexpected, unless its
-    `own` guard is more open than its class's."""
+    `own_guard` guard is more open than its class's."""
+    # Nobody could reach it before, so each way in is new.
     yield from _of_ways_in(Permission(NOBODY), now)
     guard = class_guard(actor.cls)
-    if now.web or guard is None or own is None:
+    if now.web or guard is None or own_guard is None:
         return
     if _of_rule(Permission(*rule_of(guard, actor, app)), now):
         yield WIDENS, f"it is new, and admits {_audience(now)}, unlike its class"
@@ -139,9 +151,11 @@ def _of_events(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Chan
 
 
 def _of_event(was: Permission, now: Permission) -> Iterator[Change]:
-    # For an event, NOBODY restricts only pages. So an event that had it and is no longer offered to
-    # pages has not become more open.
-    if now.web or was.allow != NOBODY:
+    """Yield the changes to who may receive an event that both builds have."""
+    # For an event, NOBODY means only that pages are denied it: other clients get it, as they do an
+    # unguarded event. So leaving NOBODY admits someone new only if the event is offered to pages.
+    stays_hidden_from_pages = was.allow == NOBODY and not now.web
+    if not stays_hidden_from_pages:
         past = ", also for earlier events" if was.current else ""
         yield from ((verb, what + past) for verb, what in _of_rule(was, now))
     yield from _of_ways_in(was, now)
@@ -149,9 +163,12 @@ def _of_event(was: Permission, now: Permission) -> Iterator[Change]:
         yield WIDENS, "pages can follow it without a key, and so learn the actors' keys"
     if now.current and not was.current and _reach(was) == SOME_USERS:
         yield WIDENS, 'with audience="current", those who get access later can fetch it too'
-    # Old events that store no callers go to whomever a guard function names. They reached nobody
-    # while the class had no such function, and a new one brings them back.
-    if was.was_current and _reach(was) > _reach(now) == SOME_USERS and now.allow != OWNER:
+    # Events from a time with `audience="current"` store no audience, so they go to whomever the
+    # class's guard function names. If the old build had a broad rule instead of a function, they
+    # reached nobody. Changing to a function narrows access to new events, but revives those.
+    had_broad_rule = _reach(was) > SOME_USERS
+    has_guard_function = _reach(now) == SOME_USERS and now.allow != OWNER
+    if was.was_current and had_broad_rule and has_guard_function:
         yield (
             MAY_WIDEN,
             f'its events from when it had audience="current" reach {_audience(now)} again',
@@ -163,48 +180,57 @@ def _of_handlers(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Ch
     names = zip(handlers_of(saved, app), handlers_of(app.shared_schema(), app), strict=True)
     for (former_name, _), (name, _) in names:
         was, now = old.handlers.get(former_name, []), access.handlers.get(name, [])
-        whats = *_lost_checks(was, now), *_new_receivers(was, now, access)
-        yield from ((name, (MAY_WIDEN, what)) for what in whats)
+        descriptions = *_lost_checks(was, now), *_new_receivers(was, now, access)
+        yield from ((name, (MAY_WIDEN, description)) for description in descriptions)
 
 
 def _lost_checks(was: list[Decision], now: list[Decision]) -> Iterator[str]:
     """Describe each check that a handler made in the old build, and that is gone or has changed."""
-    kept = {each.code for each in now if each.check} - {UNKNOWN}
-    shown = {_shown_check(each) for each in now if each.check}
-    for check in (_shown_check(each) for each in was if each.check and each.code not in kept):
-        if check in shown:
+    kept_digests = {each.code for each in now if each.check} - {UNKNOWN}
+    new_texts = {_shown_check(each) for each in now if each.check}
+    for decision in was:
+        if not decision.check or decision.code in kept_digests:
+            continue
+        check = _shown_check(decision)
+        if check in new_texts:
             yield f"the check {check} has changed, or something that it depends on"
         else:
             yield f"it no longer has the check {check}"
 
 
 def _shown_check(decision: Decision) -> str:
-    return f"`{decision.check}`" + f" of `{decision.through}`" * bool(decision.through)
+    text = f"`{decision.check}`"
+    if decision.through:
+        text += f" of `{decision.through}`"
+    return text
 
 
 def _new_receivers(was: list[Decision], now: list[Decision], access: Access) -> Iterator[str]:
     """Describe each event that a handler may send to new receivers. It widens nothing if an event
     is no longer sent, or if `to=` now narrows an event that all users used to get."""
-    events = {each.emits for each in now}
+    still_sent = {each.emits for each in now}
     # An event that is no longer sent may only have been renamed. Its digest then appears again.
-    renamed = {each.code for each in was if each.emits and each.emits not in events}
-    for sent in (each for each in now if each.emits and each.code not in renamed):
-        earlier = [each for each in was if each.emits == sent.emits]
-        before = [each.to for each in earlier]
-        if any(each.code == sent.code for each in earlier):
+    renamed_digests = {each.code for each in was if each.emits and each.emits not in still_sent}
+    for sent in now:
+        if not sent.emits or sent.code in renamed_digests:
             continue
+        earlier = [each for each in was if each.emits == sent.emits]
+        former_receivers = [each.to for each in earlier]
+        if any(each.code == sent.code for each in earlier):
+            continue  # The old handler sent it in the very same way.
         # The handler did not send this event before. That widens nothing if the event goes to its
         # usual audience, or if all users may get it anyway.
-        if not before and (not sent.to or _is_open(sent.emits, access)):
+        if not former_receivers and (not sent.to or _is_open(sent.emits, access)):
             continue
         receivers = _receivers(sent.to)
-        if sent.to in before:
+        if sent.to in former_receivers:
             yield f"its sending of {sent.emits} to {receivers} depends on something that has changed"
         else:
-            former = " or ".join(dict.fromkeys(map(_receivers, before)))
-            yield f"it sends {sent.emits} to {receivers}" + f", rather than to {former}" * bool(
-                former
-            )
+            former = " or ".join(dict.fromkeys(map(_receivers, former_receivers)))
+            description = f"it sends {sent.emits} to {receivers}"
+            if former:
+                description += f", rather than to {former}"
+            yield description
 
 
 def _receivers(to: str) -> str:
@@ -222,6 +248,7 @@ def _of_rule(was: Permission, now: Permission) -> list[Change]:
     """Compare who is admitted before and after."""
     what = f"from {_audience(was)} to {_audience(now)}"
     if (was.allow, now.allow) == (UNGUARDED, ANYONE):
+        # Both admit every other client, so only pages can gain anything.
         return [(WIDENS, 'with allow="anyone", guests can use it')] if was.web and now.web else []
     if _reach(now) > _reach(was):
         return [(WIDENS, what)]

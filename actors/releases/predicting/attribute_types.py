@@ -65,7 +65,9 @@ class Assignments:
     def fits(self, cls: type) -> bool:
         """Return whether a value of this class matches one of the classes that the code shows."""
         names = {base.__name__ for base in cls.__mro__}
-        return not self.classes.isdisjoint(names | WIDER_THAN_INT if "int" in names else names)
+        if "int" in names:
+            names |= WIDER_THAN_INT
+        return bool(self.classes & names)
 
     def has_replaced(self, former: Assignments, cls: type) -> bool:
         """Return whether a stored value of this class is one that only the `former` code would have
@@ -93,7 +95,9 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
         if builds.inverts_actor(id):
             continue
         changes = _changes(old, new)
-        for key, instance in state.actors[id].items() if changes else ():
+        if not changes:
+            continue
+        for key, instance in state.actors[id].items():
             mistake = None
             # Skip an actor that cannot be read, which the judge refuses anyway.
             with suppress(Exception), builds.converting():
@@ -114,21 +118,22 @@ def retyping_warnings(builds: BuildPair, state: State) -> list[str]:
 
 def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
     """Find the attributes that get a new type, by new class and attribute."""
-    former, names = old.graph_codec.shapes.names, new.graph_codec.shapes.names
-    before, after = _Reader(former), _Reader(names)
-    upcast = [*map(new.versions.class_upcast_from, range(old.version, new.version))]
+    old_names, new_names = old.graph_codec.shapes.names, new.graph_codec.shapes.names
+    old_reader, new_reader = _Reader(old_names), _Reader(new_names)
+    upcast_classes = [*map(new.versions.class_upcast_from, range(old.version, new.version))]
     changes = defaultdict[type, dict[str, Change]](dict)
-    for name, old_class in former.classes.items():
-        cls = names.heir_of(name, former)
+    for name, old_class in old_names.classes.items():
+        cls = new_names.heir_of(name, old_names)
         # Skip a class that is gone, and a declared class, whose types the schema compares.
         if not isinstance(cls, type) or cls in new.graph_codec.shapes.classes:
             continue
-        if issubclass(cls, tuple(filter(None, upcast))):
+        if issubclass(cls, tuple(filter(None, upcast_classes))):
             continue
-        was, now = before.assignments_of(old_class), after.assignments_of(cls)
-        for attribute in was.keys() & now.keys():
-            if now[attribute].classes - was[attribute].classes:
-                changes[cls][attribute] = was[attribute], now[attribute]
+        old_assignments = old_reader.assignments_of(old_class)
+        new_assignments = new_reader.assignments_of(cls)
+        for attribute in old_assignments.keys() & new_assignments.keys():
+            if new_assignments[attribute].classes - old_assignments[attribute].classes:
+                changes[cls][attribute] = old_assignments[attribute], new_assignments[attribute]
     return changes
 
 
@@ -216,12 +221,12 @@ def _assigned_by(method: ast.FunctionDef, parameters: dict[str, Any]) -> Iterato
     """Yield a method's assignments to attributes of its first parameter, usually `self`.
     `parameters` has the annotation of each parameter. In `self.n = n`, the annotation of `n` serves
     as that of the attribute."""
-    own = next(iter(parameters))
+    self_name = next(iter(parameters))
     for target, value, annotation in (
         each for node in ast.walk(method) for each in _targets_of(node)
     ):
         match target:
-            case ast.Attribute(ast.Name(holder), name) if holder == own:
+            case ast.Attribute(ast.Name(holder), name) if holder == self_name:
                 given = parameters.get(value.id) if type(value) is ast.Name else None
                 yield name, value, annotation or given
             case _:

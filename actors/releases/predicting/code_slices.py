@@ -69,8 +69,9 @@ class Slicer:
         not."""
         found, waiting, seen = list[ast.AST](), deque(parts), set[str](EVERYWHERE)
         while waiting:
-            found.append(waiting.popleft())
-            names = [name for name in names_in_order(found[-1:]) if name not in seen]
+            part = waiting.popleft()
+            found.append(part)
+            names = [name for name in names_in_order([part]) if name not in seen]
             seen.update(names)
             for setter in (setter for name in names for setter in self._setters.get(name, ())):
                 if _position(setter) < _position(site):
@@ -106,8 +107,10 @@ class Slicer:
             if isinstance(node, ast.Return):
                 yield node
             elif isinstance(node, ast.Break | ast.Continue):
-                loops = (each for each, _ in self._ancestors(node))
-                if next(each for each in loops if isinstance(each, ast.For | ast.While)) in around:
+                # It can skip the site only if the site is inside the loop that it leaves.
+                ancestors = (each for each, _ in self._ancestors(node))
+                loop = next(each for each in ancestors if isinstance(each, ast.For | ast.While))
+                if loop in around:
                     yield node
 
     def _parts_of_setter(self, setter: ast.AST) -> list[ast.AST]:

@@ -69,7 +69,7 @@ def watching_constructors(app: App) -> Generator[Attributes]:
         with suppress(Exception):  # An error here must not change what the constructor does.
             instance = sys._getframe(1).f_locals[code.co_varnames[0]]  # pyright: ignore[reportPrivateUsage]
             cls = instance.__class__
-            # Otherwise this is a base's constructor, and the subclass's has yet to finish.
+            # Skip the return from a base's constructor, since the subclass's has yet to finish.
             if constructors.get(cls) is code:
                 names = (name for name, _ in anatomy.attributes(instance))
                 built[cls.__qualname__].update(
@@ -198,29 +198,37 @@ def abandoned_attributes(builds: BuildPair, state: State) -> list[str]:
     old, new = builds.old, builds.new
     if builds.is_older or not (holds_objects(old) and builds.rules.unnamed_attributes_kept):
         return []
+    # `names` is a build's registry of its classes and renames. `heir_of` finds the new class that
+    # reads an old class's objects.
     former_names, names = old.shapes.names, new.shapes.names
     watch = new.watch_modules(builds.rules)
     by_factories = cache(partial(built_by_factories, new, watch))
     sentences: list[str] = []
-    for name, former in sorted(former_names.classes.items()):
-        # A class gets a shape with its first stored object.
-        if former not in old.shapes.undeclared:
+    for name, old_class in sorted(former_names.classes.items()):
+        # A class is entered in `shapes.undeclared` when its first object is stored.
+        if old_class not in old.shapes.undeclared:
             continue
-        cls = names.heir_of(name, former_names)
-        if not isinstance(cls, type) or cls in new.shapes.classes:
+        new_class = names.heir_of(name, former_names)
+        if not isinstance(new_class, type) or new_class in new.shapes.classes:
             continue
-        new_names = names.renames.attribute_names(cls, former, former_names.renames, is_older=False)
+        renamed_to = names.renames.attribute_names(
+            new_class, old_class, former_names.renames, is_older=False
+        )
         # Begin with the attributes that the class no longer names. Clear those that a trial or a
         # factory still sets, and report the rest if a stored object holds them.
-        suspects = unnamed_attributes(cls, former, new_names, names.renames)
-        suspects -= names.renames.handed_back(cls, former, former_names.renames)
+        suspects = unnamed_attributes(new_class, old_class, renamed_to, names.renames)
+        suspects -= names.renames.handed_back(new_class, old_class, former_names.renames)
         if suspects:
-            suspects -= _built_in_trials(cls, suspects, watch)
-            suspects -= by_factories().get(cls.__qualname__, set())
+            suspects -= _built_in_trials(new_class, suspects, watch)
+            suspects -= by_factories().get(new_class.__qualname__, set())
         if suspects:
-            old_names = {new_name: old_name for old_name, new_name in new_names.items()}
-            held = _held_attributes(old, state, former, {old_names.get(n, n) for n in suspects})
-            sentences += (_abandoned(cls.__name__, new_names.get(n, n)) for n in sorted(held))
+            renamed_from = {new_name: old_name for old_name, new_name in renamed_to.items()}
+            stored_names = {renamed_from.get(attribute, attribute) for attribute in suspects}
+            held = _held_attributes(old, state, old_class, stored_names)
+            sentences += (
+                _abandoned(new_class.__name__, renamed_to.get(attribute, attribute))
+                for attribute in sorted(held)
+            )
     return sentences
 
 
@@ -239,11 +247,15 @@ def _built_in_trials(cls: Any, suspects: Iterable[str], watch: ModuleWatch | Non
     built = set[str]()
     for value in TRIAL_ARGUMENTS:
         with suppress(Exception):
+            # Allocate the object first, so that it can be examined even if `__init__` raises.
             base = cast(Any, dict if dict in cls.__mro__ else object)
             instance: Any = base.__new__(cls)
             constructor = _with_arguments(instance.__init__, value, suspects)
             with suppress(Exception):
-                constructor() if watch is None else watch.run(constructor)
+                if watch is None:
+                    constructor()
+                else:
+                    watch.run(constructor)
             built.update(cast(dict[str, object], vars(instance)))
     return built
 
@@ -292,18 +304,18 @@ def _differences_of(
     shapes = builds.new.shapes
     with builds.way_back.in_active_build():
         watch = builds.old.watch_modules(rules_of(state.build))
-        earlier = [_new_actor(old, watch), _new_actor(old, watch)]
+        old_actors = [_new_actor(old, watch), _new_actor(old, watch)]
     with builds.converting():
-        first, second = (new.graph_codec.take_over(each, old.graph_codec)[0] for each in earlier)
+        first, second = (new.graph_codec.take_over(each, old.graph_codec)[0] for each in old_actors)
         watch = builds.new.watch_modules(builds.rules)
-        later, _ = new.graph_codec.take_over(_new_actor(new, watch), new.graph_codec)
+        new_actor, _ = new.graph_codec.take_over(_new_actor(new, watch), new.graph_codec)
     # Whatever differs between two actors of the same build comes from the clock or from randomness,
     # and is no change.
-    drawn = differences(first, second, shapes)
+    varying = differences(first, second, shapes)
     declared = {cls.__name__: cls for cls in shapes.classes}
-    for (owner, name), (before, after) in differences(first, later, shapes).items():
+    for (owner, name), (before, after) in differences(first, new_actor, shapes).items():
         is_declared = owner in declared and not shapes.is_open(declared[owner], name)
-        if not (is_declared or (owner, name) in drawn or NOTHING in (before, after)):
+        if not (is_declared or (owner, name) in varying or NOTHING in (before, after)):
             yield (
                 f"In a new {new.name}, {owner}.{name} now starts as {after} instead of {before}. Stored "
                 "objects are not built again, so they need a migration to get this change."

@@ -74,8 +74,12 @@ def changed_conversions(old: Conversions, new: Conversions) -> Iterator[Incompat
                 "it again. If it now has another result, add a migration for those clusters.",
             )
         elif was.code:
-            # These are the new upcasters of the same class, which is the kind and the id of a step.
-            later = [new[each] for each in new if each[:2] == step[:2] and each not in old]
+            # These are the upcasters that the new build has added to the same class.
+            later = [
+                record
+                for new_step, record in new.items()
+                if (new_step.kind, new_step.id) == (step.kind, step.id) and new_step not in old
+            ]
             yield _changed_upcaster(step, was, now, later)
 
 
@@ -143,8 +147,12 @@ def undeclared_order(app: App, running: list[str]) -> Iterator[Incompatibility]:
     nor from their positions in one file."""
     declared = predecessors(app.migrations)
     for first, second in pairwise(running):
-        here, there = (place_of(app.migrations[name].method.function) for name in (first, second))
-        if first in declared[second] or (here.file == there.file and here.line <= there.line):
+        first_source, second_source = (
+            place_of(app.migrations[name].method.function) for name in (first, second)
+        )
+        if first in declared[second]:
+            continue
+        if first_source.file == second_source.file and first_source.line <= second_source.line:
             continue
         yield _warning(
             _step_of(app, second),
@@ -164,29 +172,30 @@ def reordered_conversions(
     """
     dated = dated_conversions(saved, app.numbered(saved.get("ids", {})) if saved else app)
     by_name = {record.name: record for record in dated.values()}
-    steps = {step: by_name[record.name] for step, record in conversions_of(app).items()}
+    records = {step: by_name[record.name] for step, record in conversions_of(app).items()}
     # `due` has the conversions that this release runs, in order: the new upcasters of actor classes
     # that the cluster already has, and then the migrations. `done` has those that the cluster is
     # past. So in each pair below, `first` runs before `second`.
-    due = [step for step in steps if step.kind == "actor" and not has_step(active, step)]
+    due = [step for step in records if step.kind == "actor" and not has_step(active, step)]
     due = [step for step in due if str(step.id) in active["actors"]]
     due += (_step_of(app, name) for name in running)
-    done = [step for step in steps if has_step(active, step) and step not in due]
-    classes = cache(partial(_classes_of, app))
-    declared = predecessors(app.migrations)
+    done = [step for step in records if has_step(active, step) and step not in due]
+    actor_types_of = cache(partial(_classes_of, app))
+    predecessors_of = predecessors(app.migrations)
     for first, second in combinations([*done, *due], 2):
         if second not in due:
             continue
-        ahead, behind = steps[first], steps[second]
-        if behind.name in declared.get(ahead.name, ()):
+        ahead, behind = records[first], records[second]
+        if behind.name in predecessors_of.get(ahead.name, ()):
             yield _warning(
                 second,
                 f"{ahead.name} is to run after {behind.name}, but has already run without it. If it "
                 "needs that result, add a migration that catches up.",
             )
-        elif (sentence := _overtaking(ahead, behind, first in due)) and (
-            classes(first) & classes(second)
-        ):
+            continue
+        sentence = _overtaking(ahead, behind, first in due)
+        # The order matters only if the two conversions touch the same actors.
+        if sentence and actor_types_of(first) & actor_types_of(second):
             skips_a_release = first in due and ahead.release > behind.release
             yield Incompatibility(second.kind, second.id, skips_a_release, sentence)
 
@@ -214,6 +223,7 @@ def overtaken_migrations(saved: Schema, app: App) -> Iterator[Incompatibility]:
     for step in added:
         behind = (each for each in skippable if order.index(each) > order.index(step))
         if overtaken := [steps[each] for each in behind if classes(each) & classes(step)]:
+            # Name the migration of the latest release, and of several the one that runs last.
             last = max(reversed(overtaken), key=lambda record: record.release).name
             yield _warning(
                 step,

@@ -143,6 +143,7 @@ class _Reach:
     def members(self) -> list[str]:
         """Describe what each collected attribute may refer to in each owner. Doing so may collect
         more attributes and owners, so this repeats until none is left."""
+        # The key is the owner's position in `_owners`, and the attribute's name.
         found: dict[tuple[int, str], list[str]] = {}
         while waiting := self._unvisited(found):
             for number, name in waiting:
@@ -152,7 +153,9 @@ class _Reach:
 
     def _unvisited(self, found: dict[tuple[int, str], list[str]]) -> list[tuple[int, str]]:
         numbers, names = range(len(self._owners)), sorted(self._attributes)
-        return [(at, name) for at in numbers for name in names if (at, name) not in found]
+        return [
+            (number, name) for number in numbers for name in names if (number, name) not in found
+        ]
 
     def _lookup(self, owner: Any, name: str) -> list[object]:
         """Return what an attribute may refer to in one owner: an enum's member, the definitions in
@@ -163,6 +166,7 @@ class _Reach:
         values = [vars(base)[name] for base in bases if name in vars(base) and self._is_own(base)]
         for record in self._records_in(owner, name):
             self._add_owner(record)
+        # `__actor__` marks an actor class, whose defaults are kept with its attrs fields.
         fields = attrs.fields_dict(cast(Any, owner)) if "__actor__" in vars(owner) else {}
         if name in fields:
             default = fields[name].default
@@ -249,8 +253,8 @@ class _Reach:
             return self.words_in(function, body_of(definition), parameters)
         names = {*names_in(code), *code.co_freevars}
         self._attributes |= names
-        own = map(_word_of, instructions_in(code))
-        return [*own, *self._texts_of(function, [*parameters, *sorted(names)])]
+        instruction_words = map(_word_of, instructions_in(code))
+        return [*instruction_words, *self._texts_of(function, [*parameters, *sorted(names)])]
 
     def words_in(
         self, function: FunctionType, parts: Sequence[ast.AST], anonymous: Sequence[str]
@@ -260,8 +264,8 @@ class _Reach:
         nodes = [node for part in body for node in ast.walk(part)]
         names = {node.id for node in nodes if isinstance(node, ast.Name)}
         self._attributes |= {node.attr for node in nodes if isinstance(node, ast.Attribute)}
-        own = words(body, imported=lambda run: map(ast.unparse, run))
-        return [*own, *self._texts_of(function, [*anonymous, *sorted(names)])]
+        source_words = words(body, imported=lambda run: map(ast.unparse, run))
+        return [*source_words, *self._texts_of(function, [*anonymous, *sorted(names)])]
 
     def _texts_of(self, function: FunctionType, names: list[str]) -> list[str]:
         scope = scope_of(function, self._packages)

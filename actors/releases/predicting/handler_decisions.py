@@ -113,6 +113,8 @@ class DecisionReader:
         none."""
         try:
             trails = self._trails_of(route.method.function, route.actor.cls)
+            # The guard of a called query counts as a check only in a command ("handler") or a
+            # query, and only in an app that is recent enough to apply such guards by default.
             if route.method.kind not in ("query", "handler") or not self._app.guards_by_default:
                 trails = [
                     each for each in trails if not each.decision.check.startswith(NESTED_GUARD)
@@ -122,16 +124,16 @@ class DecisionReader:
             return [UNREADABLE]
 
     def _decisions_at(self, trails: list[_Trail]) -> Iterator[Decision]:
-        emits = Counter(trail.decision.emits for trail in trails)
-        addressed = {trail.decision.emits for trail in trails if trail.decision.to}
+        send_counts = Counter(trail.decision.emits for trail in trails)
+        sent_with_to = {trail.decision.emits for trail in trails if trail.decision.to}
         for trail in trails:
             event = trail.decision.emits
             if not event:
                 yield self._digested(trail, with_all_conditions=True)
-            elif event in addressed:
+            elif event in sent_with_to:
                 # If the handler sends this event in several places, the conditions around them
                 # choose its receivers, so all conditions count.
-                yield self._digested(trail, with_all_conditions=emits[event] > 1)
+                yield self._digested(trail, with_all_conditions=send_counts[event] > 1)
             else:
                 yield trail.decision
 
@@ -162,7 +164,7 @@ class DecisionReader:
 
     def _trails_in(self, code: _Code) -> Iterator[_Trail]:
         for site in code.slicer.nodes:
-            if found := _refusal(code, site) or _guarded_call(site) or _emit(code, site):
+            if found := _forbidden_at(code, site) or _guarded_call(site) or _emit(code, site):
                 yield _Trail(*found, ((code, site),))
             if not isinstance(site, ast.Call):
                 continue
@@ -182,8 +184,8 @@ class DecisionReader:
             message = value.message if isinstance(value, _native.Method) else value
             route = self._routes.get(message) if isinstance(message, type) else None
             if route and route.guard and route.method.kind == "query" and not route.method.internal:
-                declared = (node for node in code.slicer.nodes if _keyword(node, "guarded"))
-                if not any(site in cast(ast.Call, call).args for call in declared):
+                with_guarded = (node for node in code.slicer.nodes if _keyword(node, "guarded"))
+                if not any(site in cast(ast.Call, call).args for call in with_guarded):
                     yield route.method.name
 
     def _callees(self, code: _Code, called: ast.expr) -> Iterator[tuple[FunctionType, type]]:
@@ -202,6 +204,8 @@ class DecisionReader:
                     pass
 
     def _values_called(self, code: _Code, called: ast.expr) -> list[tuple[object, type]]:
+        """Return what the callee's expression may refer to, each with the class of its `self`. If
+        its names do not tell, a method is looked up in the classes that its receiver may have."""
         if (value := code.value_of(called)) is not None:
             return [(value, code.cls)]
         if not isinstance(called, ast.Attribute) or called.attr not in self._classes_with:
@@ -215,23 +219,24 @@ class DecisionReader:
     def _classes_of_receiver(self, code: _Code, called: ast.Attribute) -> list[type]:
         """Return the classes that the receiver of a method call may have: those that the code names
         for it, as in `Account.at(key)`, or else all that have such a method."""
-        fitting = self._classes_with[called.attr]
-        if ast.unparse(called.value) == "self" and code.cls in fitting:
+        candidates = self._classes_with[called.attr]
+        if ast.unparse(called.value) == "self" and code.cls in candidates:
             return [code.cls]
         sources = code.slicer.with_setters(called, [called.value])
         values = map(code.scope.get, variables_in(sources))
         named = {value for value in values if isinstance(value, type)}
-        if classes := [cls for cls in fitting if cls in named]:
+        if classes := [cls for cls in candidates if cls in named]:
             return classes
+        # Do not guess for `context.emit` or `items.append`, which are hardly the app's methods.
         is_context = ast.unparse(called.value).endswith("context")
-        return [] if is_context or called.attr in BUILTIN_METHODS else fitting
+        return [] if is_context or called.attr in BUILTIN_METHODS else candidates
 
 
 Found = tuple[Decision, list[ast.AST]]
 """A decision without its digest, and its inputs."""
 
 
-def _refusal(code: _Code, site: ast.AST) -> Found | None:
+def _forbidden_at(code: _Code, site: ast.AST) -> Found | None:
     """Return the decision at this node, if it creates or raises `Forbidden`."""
     match site:
         case ast.Call(error) | ast.Raise(ast.expr() as error):
