@@ -91,7 +91,9 @@ class DeadLetterFile:
         with self._errors():
             size = file.seek(0, os.SEEK_END)
             is_torn = size > 0 and os.pread(file.fileno(), 1, size - 1) != b"\n"
-            rest = b"\n" * is_torn + msgspec.json.Encoder().encode_lines(letters)
+            rest = msgspec.json.Encoder().encode_lines(letters)
+            if is_torn:
+                rest = b"\n" + rest
             while rest:
                 rest = rest[os.write(file.fileno(), rest) :]
             os.fsync(file.fileno())
@@ -101,20 +103,24 @@ class DeadLetterFile:
     def letters(self, source: str, series: int, after: int, up_to: int) -> Iterator[Letter]:
         """Yield the stored letters with numbers after `after` and up to `up_to`, in order."""
         # A *run* is a stretch of lines with rising numbers, and replaces earlier lines from its
-        # first number on. In 1 2 3 2 3 4, only the 1 of the first run counts. The first pass finds,
-        # for each run, the number from which a later run replaces it.
-        ends: list[float] = []
+        # first number on. In 1 2 3 2 3 4, only the 1 of the first run counts. The first pass finds
+        # each run's *cutoff*: the number from which a later run replaces it. Here that is [2, inf].
+        cutoffs: list[float] = []
         previous = inf
         for letter in self._lines(source, series):
-            if letter.number <= previous:
-                ends = [*(min(end, letter.number) for end in ends), inf]
+            if letter.number <= previous:  # A new run begins.
+                cutoffs = [min(earlier, letter.number) for earlier in cutoffs]
+                cutoffs.append(inf)
             previous = letter.number
-        runs, end, previous = iter(ends), 0, inf
+        # The second pass yields the letters below their run's cutoff. A run that was appended after
+        # the first pass gets the cutoff 0, and so is left out.
+        remaining_cutoffs = iter(cutoffs)
+        cutoff, previous = 0, inf
         for letter in self._lines(source, series):
             if letter.number <= previous:
-                end = next(runs, 0)
+                cutoff = next(remaining_cutoffs, 0)
             previous = letter.number
-            if after < letter.number <= up_to and letter.number < end:
+            if after < letter.number <= up_to and letter.number < cutoff:
                 yield letter
 
     def _lines(self, source: str, series: int) -> Iterator[Letter]:

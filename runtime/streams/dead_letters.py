@@ -12,7 +12,11 @@ one's number.
 
 A source's dead letters are numbered from 1. The cluster keeps two marks in the source's `tracking`:
 the letters up to `stored` are in a file, and those up to `retried` have been retried or discarded.
-`store` advances the first mark, and `Retrier` the second.
+`store` advances the first mark, and `Retrier` the second. `tracking` is None until an importer with
+a file of dead letters has run. Its `series` tells these letters apart from those of another
+cluster, or of an earlier import under the same name.
+
+A `DeadLetter` is the cluster's record, which lacks the message. A `Letter` is a line of the file.
 """
 
 from collections.abc import Iterator, Mapping
@@ -44,8 +48,12 @@ LOST = "the source had lost this message before it could be stored"
 def unstored(state: SourceState) -> list[tuple[int, DeadLetter]]:
     """Return the dead letters that only the cluster knows, with their numbers."""
     letters, tracking = state.source.dead_letters, state.tracking
-    numbered = enumerate(letters, state.source.set_aside - len(letters) + 1)
-    return [pair for pair in numbered if tracking is not None and pair[0] > tracking.stored]
+    if tracking is None:
+        return []
+    # `set_aside` counts all of the source's dead letters, so it is the number of the last one.
+    first_number = state.source.set_aside - len(letters) + 1
+    numbered = enumerate(letters, first_number)
+    return [(number, letter) for number, letter in numbered if number > tracking.stored]
 
 
 def next_window(sent: int, failed: int) -> int:
@@ -77,7 +85,8 @@ async def store(
         if tracking is None:
             return state
         # A letter that comes from a failed retry takes its position and its message from the letter
-        # that was retried. Fetch those that the caller has not passed in.
+        # that was retried. Fetch the retried letters that the caller has not passed in. The number
+        # 0 stands for a letter that came from the source, and not from a retry.
         wanted = {_retried_number(dead) for _, dead in pending} - {0, *retried}
         if wanted:
             stored_letters = file.letters(name, tracking.series, min(wanted) - 1, max(wanted))
@@ -87,10 +96,12 @@ async def store(
             }
         letters: list[Letter] = []
         for number, dead in pending:
-            if (earlier := retried.get(_retried_number(dead))) is not None:
+            retried_number = _retried_number(dead)
+            earlier = retried.get(retried_number)
+            if earlier is not None:
                 position, message = earlier.position, earlier.message
-            # If the retried letter is in another file, this one is stored without its message.
-            elif dead.position in messages or _retried_number(dead):
+            elif dead.position in messages or retried_number:
+                # If the retried letter is in another file, this one is stored without its message.
                 position, message = dead.position, messages.get(dead.position)
             else:
                 break
@@ -138,41 +149,48 @@ class Retrier:
     read: MessageReader
     name: str
     retried: int = field(default=0, init=False)
+    """How many letters this retrier has had the cluster run again."""
     failed: int = field(default=0, init=False)
+    """How many of those have become dead letters again."""
 
     async def run(self) -> None:
         """Retry each dead letter once. Raises OperatorError."""
         await check_app(self.cluster, self.read, self.name)
         state = await self._store({})
-        if (start := state.tracking) is None:
+        if (initial_tracking := state.tracking) is None:
             return
-        letters, window, done = (
-            waiting(self.file, self.name, state),
-            DEAD_LETTERS_MAX,
-            start.retried,
-        )
+        letters = waiting(self.file, self.name, state)
+        window = DEAD_LETTERS_MAX
+        retried_up_to = initial_tracking.retried
         batch: list[Letter] = []
-        # `done` is the number of the last letter that the cluster has counted as retried. Letters
-        # beyond it stay in `batch`, and are sent again along with the next ones.
-        while batch := [*batch, *islice(letters, max(0, window - len(batch)))]:
-            if batch[0].number > done + 1:
-                raise self._missing(done + 1, batch[0].number - 1)
+        # `retried_up_to` is the number of the last letter that the cluster has counted as retried.
+        # Letters beyond it stay in `batch`, and are sent again along with the next ones.
+        while True:
+            room = max(0, window - len(batch))
+            batch.extend(islice(letters, room))
+            if not batch:
+                break
+            if batch[0].number > retried_up_to + 1:
+                raise self._missing(retried_up_to + 1, batch[0].number - 1)
             replies = await self.cluster.ask_all(
                 [self._request(letter) for letter in batch[:window]]
             )
             state = await self._store({letter.number: letter for letter in batch})
-            if state.tracking is None or state.tracking.series != start.series:
+            if state.tracking is None or state.tracking.series != initial_tracking.series:
                 raise OperatorError(f"The cluster was told to forget {self.name!r}.")
-            failed = sum(_retried_number(dead) > done for dead in state.source.dead_letters)
+            failed = sum(
+                _retried_number(dead) > retried_up_to for dead in state.source.dead_letters
+            )
             retried = sum(reply.changed for reply in replies)
-            self.retried, self.failed = self.retried + retried, self.failed + failed
+            self.retried += retried
+            self.failed += failed
             # The window is capped because, unlike an importer's batches, these are not limited in
             # bytes.
             window = min(BATCH_MAX, next_window(retried, failed))
-            done = state.tracking.retried
-            batch = [letter for letter in batch if letter.number > done]
-        if done < start.stored:
-            raise self._missing(done + 1, start.stored)
+            retried_up_to = state.tracking.retried
+            batch = [letter for letter in batch if letter.number > retried_up_to]
+        if retried_up_to < initial_tracking.stored:
+            raise self._missing(retried_up_to + 1, initial_tracking.stored)
 
     def _request(self, letter: Letter) -> RetryDeadLetter:
         message = letter.message

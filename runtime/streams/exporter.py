@@ -16,6 +16,10 @@ The exporter exits with the reason, and an operator decides where to resume, in 
 are missing, even at the first start; a table or a file has been emptied; or the sink ends with an
 event that this cluster never emitted.
 
+An event's *position* is (index, ordinal, number): its entry in the log, its command within that
+entry, and its number within that command. BEFORE_ALL is the position before the first event. A
+*post* is a command for another cluster, and is exported like an event.
+
 On each connection to the sink, `_resume` finds the position to continue from, and `_export` then
 reads, converts and writes batches. `SinkMoved` says that the sink has another end than expected,
 and makes the export start over from `_resume`. Three positions are in play:
@@ -101,6 +105,7 @@ class Exporter:
     """The last record in the sink, or None while the sink is empty."""
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
     _ahead: ReadAhead = field(factory=ReadAhead, init=False)
+    """The events that were read from the cluster, and not written yet."""
     _unreleased_bytes: int = field(default=0, init=False)
     """The bytes of the events that were read since the hold was last due to move."""
     _is_synced: bool = field(default=False, init=False)
@@ -115,6 +120,7 @@ class Exporter:
             await keep_open(self.sink, outage, lambda: self._export(outage), writing=True)
         except asyncio.CancelledError:
             renewing.cancel()
+            # Move the hold a last time, so that the cluster can free what the sink already has.
             if self.written and self._is_synced and self.position != self._hold_position:
                 with suppress(TimeoutError, OperatorError):
                     await asyncio.wait_for(self._move_hold(), STOP_S)
@@ -125,7 +131,7 @@ class Exporter:
     async def _renew_while_stalled(self) -> None:
         """Keep the hold from expiring while events wait for the sink. This does not use the sink,
         which may have been unreachable since the start."""
-        before = None
+        previous_hold = None
         while True:
             await asyncio.sleep(min(STALLED_S, self.hold_age_max_ns / SECOND_NS / 8))
             # The export's main task meets the same error, and ends with it.
@@ -134,13 +140,19 @@ class Exporter:
                     overview = await self.cluster.query(ReadOverview())
                     hold = overview.holds.get(self.hold_name)
                     has_backlog = bool(overview.held_bytes.get(self.hold_name))
-                    # Renew only a hold that has not moved since the last look, although events
-                    # wait.
-                    if hold is not None and hold == before and has_backlog and not hold.dropped:
+                    # The export is stalled if events wait, and yet its hold has not changed since
+                    # the previous check. Renewing the hold leaves it at its position.
+                    if (
+                        hold is not None
+                        and hold == previous_hold
+                        and has_backlog
+                        and not hold.dropped
+                    ):
                         await self._keep_hold(hold.position, hold.sink_end)
-                    before = hold
+                    previous_hold = hold
 
     async def _export(self, outage: Outage) -> None:
+        """Export over one connection to the sink. This returns only if `once` is set."""
         await self._resume()
         poll, renew_s = Poll(), time.monotonic() + RENEW_S
         wait_s = 0.0
@@ -152,9 +164,11 @@ class Exporter:
             is_due = time.monotonic() >= renew_s or self._unreleased_bytes >= RENEW_BYTES
             # Check the sink's end and move the hold: before exiting, when that is due, and after
             # the first write to an empty sink.
-            if is_done or is_due or (was_empty and self._end is not None):
+            was_first_write = was_empty and self._end is not None
+            if is_done or is_due or was_first_write:
                 renew_s, self._unreleased_bytes = time.monotonic() + RENEW_S, 0
-                if not _is_same(await self._watched(self.sink.end()), self._end):
+                actual_end = await self._await_sink(self.sink.end())
+                if not _is_same_end(actual_end, self._end):
                     raise SinkMoved
                 if self.position != self._hold_position:
                     await self._move_hold()
@@ -179,6 +193,8 @@ class Exporter:
                     # Write all earlier events first, so that the operator can skip just this one
                     # with --after.
                     break
+                # This code may lack the event's class. Try once more with the cluster's description
+                # of it. If that fails too, the error ends the export.
                 await self._learn_missing_classes()
                 record = self.record_of(event)
             position = event.position
@@ -190,14 +206,18 @@ class Exporter:
         return bool(batch)
 
     async def _read_ahead(self, wait_s: float) -> None:
+        """Read the events after `position` into `_ahead`. They arrive as a *run*: many encoded
+        events in one string of bytes."""
         events = await self._read(self.position, wait_s)
         if events.floor > self.position:
             # The next events are gone. That is no gap if another exporter has written them.
-            raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
+            if not _is_same_end(await self.sink.end(), self._end):
+                raise SinkMoved
+            raise await self._gap_error()
         self._ahead.fill(events.run)
         self._unreleased_bytes += len(events.run)
 
-    async def _watched(self, request: Awaitable[T]) -> T:
+    async def _await_sink(self, request: Awaitable[T]) -> T:
         """Await a request to the sink, and say so if that takes long."""
         has_reported = False
 
@@ -239,7 +259,7 @@ class Exporter:
         """Write records to the sink. If it rejects one permanently, find that one by bisection,
         write all records before it, and raise OperatorError."""
         try:
-            self._end = await self._watched(self.sink.append(records, self._end))
+            self._end = await self._await_sink(self.sink.append(records, self._end))
         except SinkWarning as warning:
             self.cluster.report("warning", str(warning))
             await self._append(records)
@@ -262,13 +282,14 @@ class Exporter:
         self._is_synced = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
-        known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
-        # The latest end that this process or the hold remembers.
-        former_end = max(known, key=lambda end: end.position, default=None)
+        # `former_end` is the latest end that this process or the hold remembers.
+        end_in_hold = None if hold is None else hold.sink_end
+        remembered_ends = [end for end in (self._end, end_in_hold) if end is not None]
+        former_end = max(remembered_ends, key=lambda end: end.position, default=None)
         self._end = await self._find_end(former_end)
-        # A *post* is a command for another cluster. The first post creates the hold of its export.
-        # So if there is no hold, no post was among the events that are gone.
-        has_no_posts = is_hold_of_posts(self.hold_name) and self._is_first(hold)
+        # The first post to another cluster creates the hold of its export. So if there is no hold,
+        # no post was among the events that are gone, and skipping them loses nothing.
+        has_no_posts = is_hold_of_posts(self.hold_name) and self._is_first_export(hold)
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=has_no_posts or self.accept_gap)
         self.accept_gap, self._is_synced = False, True
@@ -280,19 +301,21 @@ class Exporter:
                 f"{position_text(self.position)}.",
             )
 
-    def _is_first(self, hold: Hold | None) -> bool:
+    def _is_first_export(self, hold: Hold | None) -> bool:
         """Whether this export has never run, and is to begin with the first event."""
         return hold is None and self._end is None and self.after == BEFORE_ALL
 
     async def _find_end(self, former_end: SinkEnd | None) -> SinkEnd | None:
         """Return where the sink ends, or where it ended before its last events were rotated
         away."""
-        end = await self._watched(self.sink.end())
+        end = await self._await_sink(self.sink.end())
         if former_end is None or not isinstance(self.sink, Rotates):
             return end
         try:
             return self.sink.end_after_rotation(former_end)
         except EndUnknown as doubt:
+            # The operator's --accept-gap and --after count only at the start of this process, and
+            # not for a sink that is emptied later.
             is_starting = self.position == BEFORE_ALL
             has_consent = is_starting and (self.accept_gap or self.after != BEFORE_ALL)
             if has_consent or is_hold_of_posts(self.hold_name):  # Importers skip a repeated post.
@@ -318,15 +341,20 @@ class Exporter:
             4  The sink ends elsewhere. Its end applies, unless the cluster's events contradict it.
         """
         end = self._end
-        if hold is not None and _is_same(end, hold.sink_end):
+        if hold is not None and _is_same_end(end, hold.sink_end):
+            # Take the hold's copy of the end, which is complete even if the record has expired.
             self._end = hold.sink_end
             return hold.position
         if end is None:
             return BEFORE_ALL if hold is None else hold.start
         if end.position == BEFORE_ALL:
-            if hold is not None and (counted := await self._count_to(end, hold)) is not None:
-                return counted
-            if self.after == BEFORE_ALL or (hold is not None and self.after < hold.position):
+            if hold is not None:
+                counted = await self._count_to(end, hold)
+                if counted is not None:
+                    return counted
+            # An --after before the hold cannot be right: the sink has had the events up to there.
+            is_after_outdated = hold is not None and self.after < hold.position
+            if self.after == BEFORE_ALL or is_after_outdated:
                 known = (
                     ""
                     if hold is None
@@ -344,7 +372,9 @@ class Exporter:
         )
         event = next(events_of(events.run), None)
         is_ours = event and event.position == end.position and end.time_ns in (0, event.time_ns)
-        if events.floor < end.position and not is_ours:
+        # An event that the cluster has discarded cannot be compared, and is taken on trust.
+        is_retained = events.floor < end.position
+        if is_retained and not is_ours:
             raise OperatorError(
                 f"{self.sink.location} ends with an event {position_text(end.position)} that this cluster "
                 "never emitted: it is another cluster's, or this one was restored to an earlier "
@@ -374,15 +404,18 @@ class Exporter:
         if hold.sink_end is None or self.after > hold.position:
             return None
         await self._learn_missing_classes()
-        left, position = end.sequence - hold.sink_end.sequence, hold.position
-        while left > 0:
+        records_left = end.sequence - hold.sink_end.sequence
+        position = hold.position
+        while records_left > 0:
             events = await self._read(position)
             if events.floor > position or not events.run:
                 break
             for event in events_of(events.run):
                 position, record = event.position, self.record_of(event)
-                left -= record is not None
-                if record is not None and not left:
+                if record is None:  # The event was left out, so the sink has not counted it.
+                    continue
+                records_left -= 1
+                if records_left == 0:
                     prefix = (
                         f"The last message of {self.sink.location} is gone. Judging by its "
                         "message count,"
@@ -399,6 +432,8 @@ class Exporter:
     ) -> Position | None:
         """Move or renew the hold. Return where it is now, or None if the events after `position`
         are gone."""
+        # Older cluster versions need a byte limit in each hold. So an export without a limit sends
+        # the default, with a flag that tells newer versions to ignore it.
         limits_bytes = self.hold_bytes_max != NO_LIMIT
         bytes_max = self.hold_bytes_max if limits_bytes else HOLD_BYTES
         limits = bytes_max, self.hold_age_max_ns, limits_bytes
@@ -406,20 +441,22 @@ class Exporter:
         return (await self.cluster.ask_or_end(request)).position
 
     async def _move_hold(self, *, accept_gap: bool = False) -> None:
+        """Move the hold to `position`. If the next events are gone, raise OperatorError, or with
+        `accept_gap`, move both the hold and `position` past them."""
         async with self._changing_hold:
             position = await self._keep_hold(self.position, self._end, accept_gap=accept_gap)
         if position is None:
-            raise await self._gap()
+            raise await self._gap_error()
         if position != self.position:
             warning = f"The events up to {position_text(position)} are no longer kept."
             self.cluster.report("warning", f"{warning} The export resumes after them.")
         self.position = self._hold_position = position
 
-    async def _gap(self) -> OperatorError:
+    async def _gap_error(self) -> OperatorError:
         """Return the error for a sink that lacks events which the cluster no longer keeps."""
         overview = await self.cluster.query(ReadOverview())
         hold, floor = overview.holds.get(self.hold_name), position_text(overview.floor)
-        if self._is_first(hold):
+        if self._is_first_export(hold):
             return OperatorError(
                 f"{self.sink.location} would lack the events up to {floor}, which the cluster no "
                 "longer keeps. Nothing was written. To begin with the oldest event that it has, add "
@@ -441,7 +478,7 @@ class Exporter:
         )
 
 
-def _is_same(actual: SinkEnd | None, known: SinkEnd | None) -> bool:
+def _is_same_end(actual: SinkEnd | None, known: SinkEnd | None) -> bool:
     """Whether a sink still has the end that is known. If its last record has expired, the position
     or the time of `actual` is missing, and is not compared."""
     if actual is None or known is None:

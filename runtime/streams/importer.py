@@ -16,7 +16,11 @@ everything before them and then exits.
 A *position* is a string that names a message within its source; the empty one comes before all
 messages. Each request names the position before its own, by which the cluster recognizes the next
 message. A dead letter is *unstored* while the cluster has recorded it, and the file of dead letters
-does not have it yet.
+does not have it yet. A *post* is a message that holds a command from another cluster.
+
+On each connection to the source, `_import` finds the source's name (`_claim`), and moves the source
+to the cluster's position (`_resume`). It then alternates between `_read`, which makes a request of
+each message, and `_take`, which sends the requests.
 """
 
 import asyncio
@@ -55,14 +59,17 @@ class Importer:
     cluster: ServiceClient
     source: Source
     read: MessageReader
+    """The function that turns the bytes of a message into a command or a post."""
     name: str = ""
     """The name under which the cluster stores the position. If none is given, it is looked up."""
     accept_gap: bool = False
+    """Whether to continue with a warning if messages have expired before they were imported."""
     once: bool = False
     """Exit when all messages are imported."""
     dead_letter_file: DeadLetterFile | None = None
     """The file that stores dead letters. Without a file, they are only reported."""
     intent: Intent = field(factory=Intent)
+    """Whether the operator has said that the source is new, or that it continues a known one."""
     advance: Callable[[int], None] | None = None
     """A function that is told how many messages of the source have been consumed."""
     taken: int = field(default=0, init=False)
@@ -74,7 +81,9 @@ class Importer:
     _is_named: bool = field(
         default=Factory(lambda self: bool(self.name), takes_self=True), init=False
     )
+    """Whether the operator has given the name, as opposed to its being looked up."""
     _is_claimed: bool = field(default=False, init=False)
+    """Whether the cluster has registered this source under `name`."""
     _has_checked_app: bool = field(default=False, init=False)
     _state: SourceState = field(factory=lambda: SourceState(SourceProgress(), 0), init=False)
     """The cluster's record of this source, as it was last read."""
@@ -111,7 +120,8 @@ class Importer:
         if not await self._claim(outage):
             return
         self._state = await self.cluster.query(ReadSource(self.name))
-        poll, position = Poll(), await self._resume()
+        poll = Poll()
+        position = await self._resume()
         messages, requests = await self._read(position)
         while True:
             outage.end()
@@ -126,12 +136,14 @@ class Importer:
                 await poll.wait(found_work=bool(messages))
                 continue
             await poll.wait(found_work=True)
-            if not position and requests[0].post is not None:
+            is_at_start = not position
+            if is_at_start and requests[0].post is not None:
                 self._check_first_post(messages[0])
             count = self._before_gap(messages, position)
             taking = asyncio.create_task(self._take(messages[:count], requests[:count]))
-            gap = messages[count : count + 1]
-            position = messages[count - 1].position if count else position
+            first_after_gap = messages[count] if count < len(messages) else None
+            if count:
+                position = messages[count - 1].position
             try:
                 await asyncio.sleep(SEND_S)
                 messages, requests = await self._read(messages[-1].position)
@@ -144,8 +156,8 @@ class Importer:
                 # The cluster is not where this batch ended, as when another importer is ahead.
                 position = await self._resume()
                 messages, requests = await self._read(position)
-            elif gap:
-                problem = self._describe_gap(position, gap[0].position)
+            elif first_after_gap is not None:
+                problem = self._describe_gap(position, first_after_gap.position)
                 raise OperatorError(
                     f"{problem}, and were not imported. To continue without them, add --accept-gap."
                 )
@@ -167,9 +179,10 @@ class Importer:
         return True
 
     def _report_if_done_before(self) -> None:
+        """Tell the operator if this run had nothing to do, because an earlier one did it all."""
         if self._state.source.taken and not self.taken:
-            is_settled = self.intent.is_new or self._is_named
-            remedy = "give it a new --name" if is_settled else "pass --as-new"
+            needs_new_name = self.intent.is_new or self._is_named
+            remedy = "give it a new --name" if needs_new_name else "pass --as-new"
             done = f"All of it was imported before, as {self.name!r}."
             self.cluster.report("info", f"{done} To apply it again, {remedy}.")
 
@@ -186,11 +199,13 @@ class Importer:
         return messages, requests
 
     def _requests(self, messages: list[Message], previous: str) -> list[ImportMessage]:
-        name, read, is_tracked = self.name, self.read, self.dead_letter_file is not None
+        name, read = self.name, self.read
+        is_tracked = self.dead_letter_file is not None
         bytes_max = self.cluster.message_bytes_max
         requests: list[ImportMessage] = []
         for message in messages:
             position, data = message.position, message.data
+            # Try the fast reader first. It returns None for all but simple commands.
             command, post, sender, unreadable = read.plain(data, bytes_max), None, "", ""
             if command is None:
                 command, post, sender, unreadable = read(data, bytes_max)
@@ -216,6 +231,8 @@ class Importer:
         cluster's position. Returns that position."""
         await self._seek()
         if self.dead_letter_file is not None and (pending := dead_letters.unstored(self._state)):
+            # Read their messages from the source again. A letter with RETRY_MARK comes from a
+            # failed retry, so its message is in the file of dead letters instead.
             wanted = [
                 letter.position
                 for _, letter in pending
@@ -229,10 +246,12 @@ class Importer:
         return self._state.source.position
 
     async def _seek(self) -> None:
-        source, tracking = self._state.source, self._state.tracking
-        ordinal = source.taken + (tracking.skipped if tracking else 0)
-        await self._names().check(self.name, source)
-        await self.source.seek(source.position, ordinal)
+        """Check that the source still has what was consumed from it, and move it past that."""
+        progress, tracking = self._state.source, self._state.tracking
+        # The number of the last consumed message in the source, counting those lost in gaps.
+        ordinal = progress.taken + (tracking.skipped if tracking else 0)
+        await self._names().check(self.name, progress)
+        await self.source.seek(progress.position, ordinal)
 
     def _names(self) -> SourceNames:
         return SourceNames(self.cluster, self.source, self.intent, self.once)
@@ -264,11 +283,15 @@ class Importer:
         """Return how many messages may be taken: all of them, or only those before an unaccepted
         gap."""
         gaps = [at for at, message in enumerate(messages) if message.follows_gap]
-        if gaps and self.accept_gap:
-            after = messages[gaps[0] - 1].position if gaps[0] else previous
-            problem = self._describe_gap(after, messages[gaps[-1]].position)
-            self.cluster.report("warning", f"{problem}: continuing without them.")
-        return gaps[0] if gaps and not self.accept_gap else len(messages)
+        if not gaps:
+            return len(messages)
+        first_gap, last_gap = gaps[0], gaps[-1]
+        if not self.accept_gap:
+            return first_gap
+        after = messages[first_gap - 1].position if first_gap else previous
+        problem = self._describe_gap(after, messages[last_gap].position)
+        self.cluster.report("warning", f"{problem}: continuing without them.")
+        return len(messages)
 
     def _check_end(self, position: str) -> None:
         """Handle a gap at the source's end, where no later message can reveal it."""
@@ -304,39 +327,53 @@ class Importer:
 
     async def _take(self, messages: list[Message], requests: list[ImportMessage]) -> None:
         """Send the requests until all are taken, or until another importer has moved the cluster to
-        a position outside of them."""
+        a position outside of them.
+
+        The requests go out in *windows*. After each window, this stores the new dead letters, and
+        continues from the position that the cluster reports. It also returns if a dead letter stays
+        unstored because its message is not among these: `_resume` then fetches that message.
+        """
+        # Compare this app with the cluster's before the first command. Do so again whenever a
+        # message is unreadable, since the cause may be that the cluster has newer code by now.
         if any(
             request.unreadable or (request.command and not self._has_checked_app)
             for request in requests
         ):
             await dead_letters.check_app(self.cluster, self.read, self.name)
             self._has_checked_app = True
-        data = {message.position: message.data for message in messages}
+        data_by_position = {message.position: message.data for message in messages}
         # For each position that the cluster may report, the request to continue with.
-        starts = {request.previous: at for at, request in enumerate(requests)}
-        at = 0 if requests else None
-        while at is not None:
-            before, file = self._state, self.dead_letter_file
+        start_after = {request.previous: start for start, request in enumerate(requests)}
+        start = 0 if requests else None
+        while start is not None:
+            state_before, file = self._state, self.dead_letter_file
             # The cluster remembers only its last DEAD_LETTERS_MAX dead letters. Unless it waits for
             # them to be stored, send no more than that at once, so that each can be reported.
-            window = self._window if file is not None and before.can_track else DEAD_LETTERS_MAX
-            replies = await self.cluster.ask_all(requests[at : at + window])
+            window = (
+                self._window if file is not None and state_before.can_track else DEAD_LETTERS_MAX
+            )
+            sent = requests[start : start + window]
+            replies = await self.cluster.ask_all(sent)
             taken = sum(reply.changed for reply in replies)
             self.taken += taken
             if self.read.parse is not None:
-                answered = zip(requests[at : at + window], replies, strict=False)
-                self.skipped += sum(reply.changed and _is_empty(each) for each, reply in answered)
+                # The user's format function may have left messages out.
+                for request, reply in zip(sent, replies, strict=False):
+                    if reply.changed and _is_empty(request):
+                        self.skipped += 1
             if file is None:
                 self._state = await self.cluster.query(ReadSource(self.name))
             else:
-                self._state = await dead_letters.store(self.cluster, file, self.name, data)
-            failed = self._report(before.source, self._state.source)
+                self._state = await dead_letters.store(
+                    self.cluster, file, self.name, data_by_position
+                )
+            failed = self._report(state_before.source, self._state.source)
             if self.advance is not None:
                 self.advance(self._state.source.taken)
             self._window = dead_letters.next_window(taken, failed)
             if self._has_unstored():
                 return
-            at = starts.get(self._state.source.position)
+            start = start_after.get(self._state.source.position)
 
     def _report(self, before: SourceProgress, after: SourceProgress) -> int:
         """Report duplicates and new dead letters, and return the number of new dead letters."""
@@ -347,13 +384,16 @@ class Importer:
         if (repeated := after.repeated - before.repeated) > 0:
             self.cluster.report("warning", f"{repeated} posts are duplicates, and are skipped.")
         count = after.set_aside - before.set_aside
-        for letter in after.dead_letters[-count:] if count > 0 else ():
+        if count <= 0:
+            return 0
+        for letter in after.dead_letters[-count:]:
+            # A letter from a failed retry was not caused by this import.
             if not letter.position.startswith(RETRY_MARK):
                 self.set_aside += 1
                 reason = explained_dead_letter(letter.reason)
                 warning = f"Message {letter.position} is dead-lettered: {reason}"
                 self.cluster.report("warning", warning)
-        return max(0, count)
+        return count
 
 
 def _is_empty(request: ImportMessage) -> bool:

@@ -98,6 +98,7 @@ class JetStream:
     def __init__(self, address: str, name: str) -> None:
         if "." in name:
             raise OperatorError(f"--stream {name}: NATS allows no dot in the name of a stream.")
+        # The address may list several servers: as whole URLs, or as hosts within one URL.
         urls = [parse_url(server) for server in re.split(r",\s*(?=\w+://)", address)]
         self._servers = [f"{url.scheme}://{host}" for url in urls for host in url.hosts.split(",")]
         self._stream, self._login = name, _login_of(urls[0])
@@ -106,10 +107,12 @@ class JetStream:
         self.lost_end = ""
         self._message_bytes_max = 0
         self._denied = ""
+        """The server's error text, if it has refused a request for lack of permission."""
         self._reader: PullReader | None = None
         self._sequence = 0
         """The sequence of the last message that was read."""
         self._end_check_s = 0.0
+        """When an idle `read` next asks where the stream ends, by the monotonic clock."""
 
     async def open(self, *, writing: bool) -> None:
         self._client, self._reader, self._denied = _Client(), None, ""
@@ -117,7 +120,7 @@ class JetStream:
         failures: list[Exception] = []
 
         async def note_failure(error: Exception) -> None:
-            failures[:] = [error]
+            failures[:] = [error]  # Keep only the latest.
             # The server does not answer a forbidden request, which would only time out.
             if "permissions violation" in str(error).lower():
                 self._denied = str(error)
@@ -138,7 +141,8 @@ class JetStream:
                 **self._login,
             )
         except nats.errors.NoServersError as error:
-            raise ConnectionError(*failures or [error]) from None
+            cause = failures[0] if failures else error
+            raise ConnectionError(cause) from None
         except nats.errors.Error as error:
             if "authorization" in str(error).lower() or "invalid" in str(error):
                 raise OperatorError(f"{self.location}: {error}. Correct the URL.") from None
@@ -191,6 +195,8 @@ class JetStream:
     # Sink
 
     async def _prepare_stream(self) -> None:
+        """Create the stream if it is missing, check that it takes atomic batches, and note the size
+        limit of its messages."""
         version, subjects = self._client.connected_server_version, f"{self._stream}.>"
         if (version.major, version.minor) < (2, 12):
             raise OperatorError(
@@ -264,12 +270,13 @@ class JetStream:
                 POSITION: position_text(record.position),
                 TIME: str(record.time_ns),
             }
-            if 1 < number < len(records):
+            is_first, is_last = number == 1, number == len(records)
+            if not (is_first or is_last):
                 await client.publish(subject, record.payload, headers=headers)
                 continue
-            if number == 1:
+            if is_first:
                 headers["Nats-Expected-Last-Sequence"] = str(sequence)
-            if number == len(records):
+            if is_last:
                 headers["Nats-Batch-Commit"] = "1"
             reply = await client.request(subject, record.payload, TIMEOUT_S, headers=headers)
             if reply.data and (error := json.loads(reply.data).get("error")):
@@ -284,6 +291,8 @@ class JetStream:
     async def check_retention(self, *, accept_gap: bool) -> str:
         config = (await self._info()).config
         retention = api.RetentionPolicy(config.retention or "limits").value
+        # A work queue deletes a message once a consumer has it. Interest retention deletes the
+        # messages that no consumer waits for, which --accept-gap tolerates.
         if retention == "workqueue" or (retention == "interest" and not accept_gap):
             raise OperatorError(
                 f"{self.location} has {retention} retention, which deletes messages before the cluster "
@@ -294,40 +303,47 @@ class JetStream:
         # Such a stream refuses new messages when it is full, and removes no old ones for room.
         if config.discard == api.DiscardPolicy.NEW:
             limits = [name for name in limits if name not in ("max_msgs", "max_bytes")]
-        limits += ["interest retention"] * (retention == "interest")
+        if retention == "interest":
+            limits.append("interest retention")
         if not limits:
             return ""
         return f"{self.location} may remove messages before they are imported: it has {', '.join(limits)}."
 
     async def seek(self, position: str, ordinal: int) -> bytes | None:
-        sequence, length = number_of(position), (await self._state()).last_seq
-        if length < sequence:
-            raise TooShort(str(length), position)
+        sequence = number_of(position)
+        last_sequence = (await self._state()).last_seq
+        if last_sequence < sequence:
+            raise TooShort(str(last_sequence), position)
         if self._reader is not None:
             await self._while_open(self._reader.close())
         self._reader, self._sequence = PullReader(self._client, self._stream), sequence
         await self._while_open(self._reader.open(sequence + 1))
-        last = await self._message(sequence) if sequence else None
-        return None if last is None else last.data or b""
+        message = await self._message(sequence) if sequence else None
+        if message is None:
+            return None
+        return message.data or b""
 
     async def read(self, *, to_end: bool) -> list[Message]:
         assert self._reader is not None
         pulled = await self._while_open(self._reader.pull())
         if not pulled and (to_end or time.monotonic() >= self._end_check_s):
             self._end_check_s = time.monotonic() + END_CHECK_S
-            last = (await self._state()).last_seq
+            last_sequence = (await self._state()).last_seq
             # The consumer may not have seen the newest message yet, so ask the stream itself.
-            while last > self._sequence and not pulled and await self._has_next():
+            while last_sequence > self._sequence and not pulled and await self._has_next():
                 await self._while_open(self._reader.check())
                 await asyncio.sleep(CATCH_UP_S)
                 pulled = await self._while_open(self._reader.pull())
             # If the stream's sequence is ahead and nothing can be read, those messages are gone.
-            self.lost_end = str(last) if 0 < self._sequence < last and not pulled else ""
+            # That is no loss before the first message, since an import may begin anywhere.
+            has_lost_end = 0 < self._sequence < last_sequence and not pulled
+            self.lost_end = str(last_sequence) if has_lost_end else ""
         messages: list[Message] = []
         previous = self._sequence
         for sequence, data in pulled:
             # A jump in the sequence is a gap, unless this is the first message of the import.
-            messages.append(Message(str(sequence), data, 0 < previous < sequence - 1))
+            follows_gap = 0 < previous < sequence - 1
+            messages.append(Message(str(sequence), data, follows_gap))
             previous = sequence
         if messages:
             self._sequence, self.lost_end = previous, ""

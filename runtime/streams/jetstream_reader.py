@@ -33,12 +33,19 @@ class PullReader:
 
     _subscription: Subscription
     _ended: asyncio.Future[Msg | None]
+    """Completes when the current pull request ends: with None if its batch is full, and otherwise
+    with the server's status message."""
 
     def __init__(self, client: Client, stream: str) -> None:
         self._client, self._stream = client, stream
         self._jetstream = client.jetstream(timeout=TIMEOUT_S)
         self._name, self._inbox = f"leftfold-{os.urandom(8).hex()}", client.new_inbox()
-        self._pulls = self._delivered = self._batch = 0
+        self._pulls = 0
+        """The number of the latest pull request, which is part of its reply subject."""
+        self._delivered = 0
+        """How many messages `pull` has returned so far."""
+        self._batch = 0
+        """How many messages the latest pull request has asked for."""
         self._received: list[Msg] = []
         self._is_requested = False
 
@@ -68,25 +75,27 @@ class PullReader:
             await self._request()
         async with asyncio.timeout(TIMEOUT_S):
             status = await self._ended
-        received, self._received, self._is_requested = self._received, [], False
+        received, self._received = self._received, []
+        self._is_requested = False
         # The batch was full, so request the next one, which arrives while this one is processed.
         if status is None:
             await self._request()
         if status is not None and not received:
             headers = status.headers or {}
+            # 404 and 408 only say that there are no messages, or that none came in time.
             if headers.get("Status") not in ("404", "408"):
                 raise ConnectionError(headers.get("Description", "its consumer is gone"))
         messages: list[tuple[int, bytes]] = []
         for message in received:
             # The reply subject is
             # $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE.DELIVERY.TIME.PENDING.
-            # `at` is the index of SEQUENCE.
+            # SEQUENCE numbers the stream's messages, and DELIVERY this consumer's deliveries.
             tokens = message.reply.split(".")
-            at = 5 if len(tokens) == 9 else 7
+            sequence_at = 5 if len(tokens) == 9 else 7
             self._delivered += 1
-            if int(tokens[at + 1]) != self._delivered:
+            if int(tokens[sequence_at + 1]) != self._delivered:
                 raise ConnectionError(LOST)
-            messages.append((int(tokens[at]), message.data))
+            messages.append((int(tokens[sequence_at]), message.data))
         return messages
 
     async def wait(self, seconds: float) -> None:
@@ -111,7 +120,7 @@ class PullReader:
             raise ConnectionError(LOST)
 
     async def _receive(self, message: Msg) -> None:
-        if message.reply:
+        if message.reply:  # Only a message of the stream has a reply subject.
             self._received.append(message)
             if len(self._received) >= self._batch and not self._ended.done():
                 self._ended.set_result(None)

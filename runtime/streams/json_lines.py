@@ -10,9 +10,13 @@ empty file continues where the rotated files next to it end (rotated_files.py). 
 empty too, it continues at the end that the exporter remembers. If they are missing or cannot be
 read, the export stops.
 
-In a new or emptied directory, the file is filled again from the start. But logrotate's option
-`olddir` also leaves a directory without rotated files, so a marker file, .FILE.exported, tells the
-two cases apart. The marker is hidden, so that neither logrotate nor a reader of FILE* touches it.
+A directory without rotated files can mean two things. If it is new or was emptied, the file is
+filled again from the start. If logrotate's option `olddir` has moved the rotated files elsewhere,
+that would repeat their events, so the export stops. A marker file, .FILE.exported, tells the two
+cases apart. The marker is hidden, so that neither logrotate nor a reader of FILE* touches it.
+
+With `copytruncate`, logrotate copies the file and then truncates it. A line that is written between
+the two steps is in neither file, and must be exported again.
 
 The end is found in these steps:
 
@@ -70,15 +74,19 @@ class JsonLines:
         self._marker = self._path.parent / f".{self._path.name}.exported"
         self._is_open = False
         self._end: SinkEnd | None = None
+        """The last event that was exported to this file or its rotated ones, or None if none is
+        known."""
         self._moved_end: SinkEnd | None = None
         """The end of a file that was moved while it was open, perhaps to another directory."""
         self._first_line: FirstLine | None = None
+        """This process's copy of the note, in case it cannot be stored on disk."""
         self._rotation: Rotation | None = None
         """What the rotated files show, if this file was empty and nothing else says where it
         ends."""
         self._was_moved_in_write = False
-        # The size that the file has if nobody else has changed it.
+        """Whether the path named another file, or none, right after the last write."""
         self._size = 0
+        """The size that the file has if nobody else has changed it."""
 
     async def open(self, *, writing: bool) -> None:
         if self._path.exists() and not self._path.is_file():
@@ -111,10 +119,17 @@ class JsonLines:
         tail = os.pread(self._file.fileno(), 2 * LINE_BYTES_MAX, max(0, size - 2 * LINE_BYTES_MAX))
         complete, _, torn = tail.rpartition(b"\n")
         try:
-            # After a power failure, the part that was not synced may be zeros.
-            if not LINE_START.startswith(torn.rstrip(b"\0")[: len(LINE_START)]):
+            # `torn` is the unfinished last line. It may be removed only if it begins like an
+            # exporter's. After a power failure, the part that was not synced may be zeros.
+            torn_start = torn.rstrip(b"\0")[: len(LINE_START)]
+            if not LINE_START.startswith(torn_start):
                 raise ValueError
-            self._end = end_of(complete.rstrip().rpartition(b"\n")[2]) if len(torn) < size else None
+            has_whole_line = len(torn) < size
+            if has_whole_line:
+                _, _, last_line = complete.rstrip().rpartition(b"\n")
+                self._end = end_of(last_line)
+            else:
+                self._end = None
         except ValueError:
             raise OperatorError(
                 f"{self.location} ends with a line that no exporter has written: name another file."
@@ -134,28 +149,34 @@ class JsonLines:
         if self._was_moved_in_write and rotation.is_compressing:
             raise ConnectionError("it is being compressed, perhaps without its last lines")
         self._was_moved_in_write = False
-        ends = filter(None, (rotation.end, self._moved_end))
+        ends = [end for end in (rotation.end, self._moved_end) if end]
         self._end = max(ends, key=lambda end: end.position, default=None)
+        if self._end is None:
+            note = self._lost_first_line(rotation)
+            if note:
+                self._end = note.after
+                return
+        # The end is certain if this exporter saw the file being moved, or if nothing was rotated
+        # and the export's first write was cut short. Otherwise, `end_after_rotation` must check it.
         is_first_line_torn = has_torn_line and rotation.modified_ns is None
-        if self._end is None and (lost := self._lost_first_line(rotation)):
-            self._end = lost.after
-        elif self._moved_end is None and not is_first_line_torn:
+        if self._moved_end is None and not is_first_line_torn:
             self._rotation = rotation
 
     def _lost_first_line(self, rotation: Rotation) -> FirstLine | None:
         """Return the note about the file's first line, if logrotate's `copytruncate` has lost that
         line.
 
-        That happens to a line which is written between the copy and the truncation. The sign is
-        that no rotated file has the line, although one of them is older than it. logrotate would
-        not have deleted a file with that line while it keeps an older one.
+        The caller has found no event in any rotated file. So either the line was written between
+        the copy and the truncation, or logrotate has since deleted the rotated file that had it.
+        logrotate deletes the oldest files first. So if it still keeps a file that is older than the
+        line, the line was lost.
         """
-        first = self._first_line
+        note = self._first_line
         with suppress(OSError, ValueError):
-            first = msgspec.json.decode(self._read_note(), type=FirstLine)
-        if first is None or rotation.unreadable or rotation.oldest_ns is None:
+            note = msgspec.json.decode(self._read_note(), type=FirstLine)
+        if note is None or rotation.unreadable or rotation.oldest_ns is None:
             return None
-        return first if rotation.oldest_ns <= first.written_ns else None
+        return note if rotation.oldest_ns <= note.written_ns else None
 
     def _read_note(self) -> bytes:
         if self._has_attributes():
@@ -174,6 +195,7 @@ class JsonLines:
         self._mark_exported()
 
     def _has_attributes(self) -> bool:
+        """Return whether the file system supports extended attributes."""
         try:
             os.getxattr(self._file.fileno(), FIRST_LINE)
         except OSError as error:
@@ -191,28 +213,36 @@ class JsonLines:
         return not self._marker.exists() and os.access(self._path.parent, os.W_OK)
 
     def end_after_rotation(self, known: SinkEnd) -> SinkEnd | None:
+        """Return the file's end, given that the export has once reached the event `known`. Raise
+        EndUnknown if the file is empty, and the rotated files do not account for that event."""
         rotation = self._rotation
-        if rotation is None or (rotation.modified_ns is None and self._is_new_here()):
+        if rotation is None:
+            return self._end
+        has_no_rotated_files = rotation.modified_ns is None
+        if has_no_rotated_files and self._is_new_here():
             return self._end
         if rotation.unreadable:
             raise EndUnknown(
                 f"{rotation.unreadable}. Decompress that file, and have logrotate use gzip, bzip2, "
                 "xz or zstd"
             )
-        # The event is missing if there is no rotated file. It is also missing if the rotated files
-        # end before it, and it came too late for `copytruncate` to have lost it.
+        # The rotated files may end before `known` because `copytruncate` has lost the last events,
+        # which are then exported again. But if `known` came too late for that, or if there is no
+        # rotated file at all, a file with events is missing, and they must not be repeated.
         is_behind = rotation.end is not None and rotation.end.position < known.position
-        if rotation.modified_ns is None or (
-            is_behind and known.time_ns > rotation.modified_ns + COPY_NS_MAX
-        ):
+        is_too_late_for_copy = (
+            rotation.modified_ns is not None and known.time_ns > rotation.modified_ns + COPY_NS_MAX
+        )
+        if has_no_rotated_files or (is_behind and is_too_late_for_copy):
             raise EndUnknown(
                 "no rotated file next to it has that event. Put the last one back as "
                 f"{self._path.name}.1, and have logrotate keep such names: no `olddir`, `extension` "
                 "or `rotate 0`"
             )
-        # All rotated files are empty. `_recover_empty` has found no note of a lost first line, but
-        # that proves nothing unless a note could have been kept.
         if rotation.end is None:
+            # All rotated files are empty, and `_recover_empty` has found no note of a lost first
+            # line. So `known` was saved in a rotated file that has since been deleted. But the lack
+            # of a note proves that only if a note could have been kept.
             keeps_notes = self._has_attributes() or os.access(self._path.parent, os.W_OK)
             if not keeps_notes and self._first_line is None:
                 raise EndUnknown(
@@ -223,11 +253,14 @@ class JsonLines:
         return self._end
 
     async def end(self) -> SinkEnd | None:
-        if (size := self._size_now()) != self._size:
+        size = self._size_now()
+        if size != self._size:
             # A file that still has a name was moved, and not deleted, so its events survive.
             is_moved = size < 0 and os.fstat(self._file.fileno()).st_nlink > 0
             self._moved_end = self._end if is_moved else None
-            raise Rotated if size <= 0 else ConnectionError("another program has changed it")
+            if size <= 0:  # The file was moved, deleted or truncated.
+                raise Rotated
+            raise ConnectionError("another program has changed it")
         return self._end
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
@@ -240,11 +273,12 @@ class JsonLines:
         self._size += length
         while rest:
             rest = rest[self._file.write(rest) :]
-        # These are the file's first lines.
-        if self._size == length:
+        are_first_lines = self._size == length
+        if are_first_lines:
             self._note_first_line()
         self._rotation = self._moved_end = None
-        if self._file.tell() == length < self._size:
+        was_written_at_start = self._file.tell() == length
+        if was_written_at_start and not are_first_lines:
             # The file was truncated just before this write, and logrotate's copy may lack earlier
             # lines. Take the write back, and find the end again.
             self._file.truncate(0)

@@ -27,7 +27,9 @@ class LineSource:
     errors: ClassVar[tuple[type[Exception], ...]] = ()
     lost_end = ""
     _raw: BinaryIO
+    """The file as it is on disk."""
     _content: BinaryIO
+    """The file's content after decompression."""
 
     def __init__(self, address: str, _: str = "") -> None:
         self.path = Path(address.removeprefix("file://")).absolute()
@@ -38,7 +40,9 @@ class LineSource:
         self._lines: list[bytes] = []
         """Whole lines that were read from the file, and not passed on yet."""
         self._lines_passed = 0
+        """How many lines of the file come before `_lines`."""
         self._unfinished = b""
+        """The bytes that were read after the last line feed."""
         self._has_ended_line = False
         """Whether the last line was taken although it has no line feed."""
         self._tail = 0, b""
@@ -66,8 +70,13 @@ class LineSource:
     async def seek(self, position: str, ordinal: int) -> bytes | None:
         os.lseek(self._raw.fileno(), 0, os.SEEK_SET)
         self._content = decompressed(self._raw)
-        self._lines, self._lines_passed, self._unfinished, self._tail = [], 0, b"", (0, b"")
-        self._has_ended_line, last = False, None
+        self._lines = []
+        self._lines_passed = 0
+        self._unfinished = b""
+        self._tail = 0, b""
+        self._has_ended_line = False
+        # Lines have no index, so read from the start, and drop the lines up to the position.
+        last = None
         while (missing := number_of(position) - self._lines_passed) > 0:
             if not self._fill(to_end=True):
                 raise OtherContent
@@ -112,7 +121,7 @@ class LineSource:
                 self._add(block)
                 continue
             # An exporter ends each of its lines. So a line that looks like an exporter's and has no
-            # end is still being written.
+            # end is still being written. The test is also true if nothing is left to end.
             is_torn = LINE_START.startswith(self._unfinished[: len(LINE_START)])
             if is_torn or not to_end:
                 return False

@@ -43,6 +43,7 @@ def plain_reader(routes: Iterable[Route]) -> ReadPlain:
     classes = {_line_class(route): route for route in routes if _is_plain(route)}
     if not classes:
         return lambda _: None
+    # The line's "message" is the tag by which the decoder chooses among the classes.
     decode = msgspec.json.Decoder(cast(Any, Union)[tuple(classes)]).decode
     encoders = {cls: _encoder(route) for cls, route in classes.items()}
 
@@ -50,6 +51,7 @@ def plain_reader(routes: Iterable[Route]) -> ReadPlain:
     has_times = not types.isdisjoint((*MOMENTS, time))
 
     def read(data: bytes) -> EncodedCommand | None:
+        # Leave a time with digits beyond microseconds to records.py, since msgspec would round it.
         if has_times and FINE_TIME.search(data):
             return None
         try:
@@ -84,23 +86,27 @@ def _line_class(route: Route) -> type:
 
 
 def _encoder(route: Route) -> Callable[[Any, Any], EncodedCommand | None]:
-    kind, version = route.actor.key, route.versions.current
-    key_type = cast(Any, kind.__name__)
+    """Return a function that encodes a line's key and arguments as a command. It returns None for a
+    decimal that is not finite, and for a time that is not in UTC."""
+    key_class, version = route.actor.key, route.versions.current
+    key_type = cast(Any, key_class.__name__)
+    # `by_name` may replace the message's id with its name, which it puts in front of the body. Let
+    # it do that once, to an empty command, and reuse the id and the prefix.
     empty = by_name(EncodedCommand(key_type, b"", route.message_id, version, b""), route.message)
-    id, name = empty.message_id, empty.body
+    id, body_prefix = empty.message_id, empty.body
     decimals = [field.name for field in attrs.fields(route.message) if field.type is Decimal]
     moments = [field.name for field in attrs.fields(route.message) if field.type in MOMENTS]
 
     def encode(key: Any, arguments: Any) -> EncodedCommand | None:
-        for each in decimals:
-            if not getattr(arguments, each).is_finite():
+        for field_name in decimals:
+            if not getattr(arguments, field_name).is_finite():
                 return None
-        for each in moments:
-            if getattr(arguments, each).tzinfo is not UTC:
+        for field_name in moments:
+            if getattr(arguments, field_name).tzinfo is not UTC:
                 return None
-        encoded_key = key.encode() if kind is str else encode_key(kind, key)
+        encoded_key = key.encode() if key_class is str else encode_key(key_class, key)
         command: Any = _Command(
-            name + encode_64_bits(arguments), encoded_key, key_type, id, version
+            body_prefix + encode_64_bits(arguments), encoded_key, key_type, id, version
         )
         return command
 

@@ -50,6 +50,8 @@ WHERE granted AND pid NOT IN (pg_backend_pid(), %(own)s) AND (
     pid = ANY(pg_blocking_pids(%(own)s))
     OR relation = to_regclass(%(table)s) AND (%(readers)s OR mode = 'AccessExclusiveLock'))
 ORDER BY pid LIMIT 5"""
+"""Finds the other sessions that block the exporter's (`own`), or that lock the table exclusively.
+With `readers`, any lock on the table counts."""
 LOGIN_REFUSED = re.compile(
     r'password authentication failed|no password supplied|(?:role|database) "[^"]*" does not exist'
 )
@@ -61,7 +63,10 @@ UNDEFINED_TABLE = "42P01"
 """The SQLSTATE of a missing table. It is not fatal, since the next connection creates the table
 again."""
 NUL = "\ufffd0000"
+"""What is stored instead of a NUL character."""
 JSON_ESCAPE = re.compile(r"\\(?:\\|u0000)")
+"""Matches a NUL in JSON text. It also matches an escaped backslash, so that the search steps over
+that, and does not take its second half for the start of an escape."""
 LIKE_AN_ESCAPE = re.compile("\ufffd(?=0000|fffd)")
 
 
@@ -78,8 +83,11 @@ class Table:
         self.location = f"{self.name} at {url.location}"
         self._is_open = False
         self._may_add_audience = True
+        """False once PostgreSQL has refused to add the column, as for lack of permission."""
         self._was_blocked = False
+        """Whether an attempt to add the column has timed out behind another session's lock."""
         self._backend = 0
+        """The id of the server's process that serves this connection."""
         self._end: SinkEnd | None = None
 
     async def open(self, *, writing: bool) -> None:
@@ -126,6 +134,7 @@ class Table:
 
     async def end(self) -> SinkEnd | None:
         row = await (await self._connection.execute(self._sql(LAST))).fetchone()
+        # The row has the three numbers of the position, and then the time.
         self._end = None if row is None else SinkEnd(row[:3], row[3])
         return self._end
 
@@ -151,9 +160,11 @@ class Table:
                         await copy.write_row((*row, _audience(record)) if with_audience else row)
         except psycopg.Error as error:
             reason = error.diag.message_primary
-            if (error.sqlstate or "").startswith(RECORD_ERRORS):
+            sqlstate = error.sqlstate or ""
+            if sqlstate.startswith(RECORD_ERRORS):
                 raise Unacceptable(reason) from None
-            if (error.sqlstate or "").startswith("42") and error.sqlstate != UNDEFINED_TABLE:
+            # Class 42 blames the statement, as for a missing column or a lack of permission.
+            if sqlstate.startswith("42") and sqlstate != UNDEFINED_TABLE:
                 raise OperatorError(
                     f"Cannot write to {self.location}: {reason}. Fix that."
                 ) from None
@@ -162,7 +173,8 @@ class Table:
 
     async def _can_keep_audience(self) -> bool:
         """Whether the table has the column `audience`. If not, try once to add it, and raise
-        SinkWarning with the outcome."""
+        SinkWarning with the outcome. The exporter prints that warning, and calls `append` again. If
+        readers are in the way, raise ConnectionError, so that it tries again later."""
         connection, statement = self._connection, self._sql(ADD_AUDIENCE)
         try:
             async with connection.transaction():
@@ -171,14 +183,16 @@ class Table:
                 has_column = bool((await connection.execute(HAS_AUDIENCE, (name,))).rowcount)
                 if has_column or not self._may_add_audience:
                     return has_column
-                if self._was_blocked and (readers := await self._lock_holders(connection, True)):
-                    # Do not try again yet, since each attempt would hold up new readers.
-                    raise self._blocked_by(readers)
+                if self._was_blocked:
+                    readers = await self._lock_holders(connection, readers=True)
+                    if readers:
+                        # Do not try again yet, since each attempt would hold up new readers.
+                        raise self._blocked_by(readers)
                 await connection.execute("SET LOCAL lock_timeout = '1s'")
                 await connection.execute(statement)
         except psycopg.errors.LockNotAvailable:
             self._was_blocked = True
-            raise self._blocked_by(await self._lock_holders(connection, True)) from None
+            raise self._blocked_by(await self._lock_holders(connection, readers=True)) from None
         except psycopg.ProgrammingError as error:
             if error.sqlstate == UNDEFINED_TABLE:
                 raise
@@ -208,8 +222,8 @@ class Table:
             async with asyncio.timeout(TIMEOUT_S):
                 connecting = psycopg.AsyncConnection.connect(self._address, prepare_threshold=None)
                 async with await connecting as connection:
-                    holders = await self._lock_holders(connection, False)
-            return holders and f"a lock is held by {holders}"
+                    holders = await self._lock_holders(connection, readers=False)
+            return f"a lock is held by {holders}" if holders else ""
         return ""
 
     async def _lock_holders(self, connection: psycopg.AsyncConnection[Any], readers: bool) -> str:
@@ -221,6 +235,7 @@ class Table:
         return ", ".join(f"process {pid}" + (name and f" ({name})") for pid, name in rows)
 
     async def _lock(self) -> None:
+        """Keep other exporters away from this table until the transaction ends."""
         await self._connection.execute(
             "SELECT pg_advisory_xact_lock(%s)", (crc32(self.name.encode()),)
         )

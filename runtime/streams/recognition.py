@@ -36,7 +36,12 @@ class Likeness(Enum):
 
 @define
 class Comparison:
-    """Compares a file with known sources, by one pass over its messages."""
+    """Compares a file with known sources, by one pass over its messages.
+
+    The cluster knows a running hash of a source's messages at two points: after all that it has
+    consumed (`taken`), and after those that it had consumed when the source was first resumed
+    (`early_taken`). So this keeps the same hash of the file, and compares it at those two counts.
+    """
 
     candidates: dict[str, Source]
     likenesses: dict[str, Likeness] = field(init=False)
@@ -52,7 +57,8 @@ class Comparison:
         self.likenesses = dict.fromkeys(self.candidates, Likeness.OTHER)
         for name, source in self.candidates.items():
             early_taken = source.origin.early_taken if source.origin else 0
-            # A source that has consumed nothing yet is known by its first message.
+            # A source that has consumed nothing yet is known by its first message. An `early_taken`
+            # of 0 means that there is no such point.
             for count in {max(1, source.taken), early_taken} - {0}:
                 self._names_by_count.setdefault(count, []).append(name)
 

@@ -6,9 +6,16 @@ command for another cluster. No I/O.
     a method    {"key": "lamp", "message": "Lot.bid", "fields": {}}; a function has no "key"
     a post      {"position": "7.0.2", "time_ns": 1, "sender": "shop", "post": {}, "key": "lamp"}
 
-Values are in the format MESSAGES of actors/codec/json_values.py. An event's fields are read without its class, so an exporter with older code leaves
-out none. A post carries its command as msgpack, which keeps every value as it is. Its
-"key" repeats the target's key for people who search the stream; no importer reads it.
+An exporter uses `EventRecords` or `PostRecords` to turn each event of the log into a `Record`. An
+importer uses `MessageReader` to turn each message of a source into a `Content`.
+
+Values are in the format MESSAGES of actors/codec/json_values.py. An event's fields are read without
+its class, so an exporter with older code leaves out none. A post carries its command as msgpack,
+which keeps every value as it is. Its "key" repeats the target's key for people who search the
+stream; no importer reads it.
+
+A *build* is one version of the app. A `Route` describes one command class of the app: its id, its
+versions, and the actor class that handles it.
 """
 
 import codecs
@@ -156,12 +163,15 @@ class EventRecords:
         if self.ids.has_actor_type(event.actor_type):
             actor = self.ids.app.actor_types[event.actor_type]
             return actor.cls.__name__, decode_key(actor.key, event.key)
+        # A former class describes only the events before its `until_index` in the log.
         for former in self.former.actors:
             if former.id == event.actor_type and event.position[0] < former.until_index:
                 return former.name, decode_key(KEY_TYPES[former.key_type], event.key)
         raise _ClassMissing
 
     def _can_read(self, id: int, version: int) -> bool:
+        """Return whether the App has the event's class, either in this version or in one to which
+        this version can be converted."""
         app = self.ids.app
         if not self.ids.has_message(id):
             return False
@@ -183,7 +193,7 @@ class EventRecords:
         The event is decoded into its class only if it cannot be read without."""
         app = self.ids.app
         if version != app.versions.get(id, 0):
-            body = app.lift(id, version, body)
+            body = app.lift(id, version, body)  # Convert it to the current version.
         try:
             plain = decode_untyped(body)
             if renamer := renamer_for(app.messages[id]):
@@ -215,15 +225,20 @@ class EventRecords:
                 message = as_declared(app.decode(id, body, version), app.messages[id])
             except msgspec.ValidationError as error:
                 raise _WrongValue(f"{name} holds a wrong value: {error}") from error
-            located = position_in(self.ids.cluster_id, position)
+            client_position = position_in(self.ids.cluster_id, position)
             formatted = self.format(
-                Event(located, time_ns, actor_type, key, message, id, body, version)
+                Event(client_position, time_ns, actor_type, key, message, id, body, version)
             )
             if formatted is None or formatted is SKIP:
                 return None
-            payload = value = encode_part(formatted, app.messages[id])
-            if isinstance(formatted, bytes | str):
-                payload = formatted if isinstance(formatted, bytes) else formatted.encode()
+            # The line needs JSON, but a broker gets bytes and strings as the format made them.
+            value = encode_part(formatted, app.messages[id])
+            if isinstance(formatted, bytes):
+                payload = formatted
+            elif isinstance(formatted, str):
+                payload = formatted.encode()
+            else:
+                payload = value
         callers = decode_audience(audience)
         line = _encode_line(
             {
@@ -264,6 +279,9 @@ def _readable_key(command: EncodedCommand) -> Key | None:
 
 
 class _Incoming(msgspec.Struct, forbid_unknown_fields=True):
+    """A message of a source, as JSON. Its key and its fields stay undecoded until `message` has
+    named the class that gives their types."""
+
     message: str = ""
     key: msgspec.Raw = msgspec.Raw(b"null")
     fields: msgspec.Raw = msgspec.Raw(b"{}")
@@ -278,6 +296,7 @@ class _Incoming(msgspec.Struct, forbid_unknown_fields=True):
 
 
 POST_START = re.compile(rb'{"position":"[0-9.]+","time_ns":[0-9]+,"sender":"[^"]+","post":')
+"""Matches the start of a post as `PostRecords` writes it. A post bypasses the user's format."""
 _decode_incoming = msgspec.json.Decoder(_Incoming).decode
 _decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
@@ -315,7 +334,7 @@ class MessageReader:
     def __attrs_post_init__(self) -> None:
         for route in self.app.commands.values():
             self._routes.setdefault(route.message.__name__, []).append(route)
-            for name in message_names(route.message)[1:]:
+            for name in message_names(route.message)[1:]:  # The first name is the current one.
                 self._renamed.setdefault(name, []).append(route)
         unique = [routes[0] for routes in self._routes.values() if len(routes) == 1]
         self._read_plain = plain_reader([] if self.parse else unique)
@@ -345,13 +364,13 @@ class MessageReader:
         data = data.removeprefix(codecs.BOM_UTF8)
         try:
             if self.parse is None or POST_START.match(data):
-                content = self._json(data)
+                content = self._content_of_json(data)
             elif (parsed := self.parse(data)) is SKIP:
                 return Content()
             elif parsed is None:
                 return Content(unreadable=NOT_HANDLED)
             else:
-                content = self._command(*parsed)
+                content = self._content_of_command(*parsed)
             command = content.command
             # Encode the whole content to measure it only if it is a post, or close to the limit.
             is_small = command and len(command.key) + len(command.body) < bytes_max
@@ -365,30 +384,35 @@ class MessageReader:
             return Content(unreadable=shortened(with_digit_limit(describe_error(error))))
         return content
 
-    def _json(self, data: bytes) -> Content:
+    def _content_of_json(self, data: bytes) -> Content:
+        """Read a message in one of the JSON forms at the top of this file."""
         incoming = _decode_incoming(data)
         if incoming.post is not None:
             return Content(post=incoming.post, sender=incoming.sender)
         route = self.route_named(incoming.message)
         cls: Any = route.message
         key_type: Any = None if route.actor.is_keyless else route.actor.key
-        text, fields = incoming.fields, _decode_fields(incoming.fields)
+        # The fields are needed twice: as JSON to build the command from, and as a dict to check
+        # their names.
+        fields_json = incoming.fields
+        fields = _decode_fields(fields_json)
         if incoming.version not in (None, route.versions.current):
-            text = encode_json(route.versions.lift(incoming.version or 0, fields))
-            fields = _decode_fields(text)
+            fields_json = encode_json(route.versions.lift(incoming.version or 0, fields))
+            fields = _decode_fields(fields_json)
+        # A misspelled field must not be dropped silently. If no value is a list or an object,
+        # comparing the names is enough, which spares most messages the recursive search.
         is_flat = NESTING.isdisjoint(map(type, fields.values()))
-        # This spares most messages the search for an unknown field.
-        is_known = is_flat and fields.keys() <= _field_names(cls)
-        if not is_known and (unknown := unknown_argument(fields, cls)):
+        has_only_known_fields = is_flat and fields.keys() <= _field_names(cls)
+        if not has_only_known_fields and (unknown := unknown_argument(fields, cls)):
             path = "".join(f".{step.label}" for step in unknown.path)
             raise ValueError(f"{incoming.message}{path} has no field {unknown.name}")
         try:
             key = msgspec.json.decode(incoming.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
-        return self._command(key, built_from_json(text, cls), fields)
+        return self._content_of_command(key, built_from_json(fields_json, cls), fields)
 
-    def _command(
+    def _content_of_command(
         self, key: Key | None, command: object, given: Container[str] | None = None
     ) -> Content:
         """Encode a command for the actor with this key. `given` names the fields that the message

@@ -53,6 +53,8 @@ for at = 2, #ARGV, 3 do
 end
 return 1
 """
+"""The Lua script that writes a batch. Its arguments are the expected last id, and then the id, the
+time and the data of each entry. It returns 0, and writes nothing, if the last id is another."""
 
 
 def _id_of(position: Position) -> str:
@@ -106,7 +108,7 @@ class RedisStream:
 
     async def end(self) -> SinkEnd | None:
         id = await self._last_id()
-        index, rest = numbers_of(id)
+        index, ordinal_and_number = numbers_of(id)
         if not index:
             return None
         entries = await self._redis.xrange(self._key, id, id)
@@ -114,7 +116,7 @@ class RedisStream:
             time_ns = int(entries[0][1][b"time_ns"]) if entries else 0
         except KeyError, ValueError:
             raise foreign_end(self) from None
-        return SinkEnd((index, *divmod(rest, 1 << 32)), time_ns)
+        return SinkEnd((index, *divmod(ordinal_and_number, 1 << 32)), time_ns)
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         arguments: list[object] = [_id_of(after.position if after else BEFORE_ALL)]
@@ -145,14 +147,16 @@ class RedisStream:
         return ""
 
     async def seek(self, position: str, ordinal: int) -> bytes | None:
-        self._after, self._ordinal, last = position, ordinal, await self._last_id()
+        last = await self._last_id()
+        self._after, self._ordinal = position, ordinal
         if not position:
             return None
         if numbers_of(last) < numbers_of(position):
             raise TooShort(last, position)
         entries = await self._redis.xrange(self._key, position, position)
         if entries:
-            return entries[0][1].get(b"data", b"")
+            _, fields = entries[0]
+            return fields.get(b"data", b"")
         # The entry is missing. Trimming would have removed the earlier entries too, and Redis would
         # have noted an XDEL. If neither has happened, this is another stream.
         deleted = (await self._redis.xinfo_stream(self._key)).get("max-deleted-entry-id")
@@ -168,38 +172,48 @@ class RedisStream:
             await self._redis.xread({self._key: self._after or "0-0"}, 1, round(seconds * 1e3))
 
     async def read(self, *, to_end: bool) -> list[Message]:
+        """Read the next batch, and mark each message that follows lost ones. Messages are lost in
+        three ways: the stream's start is trimmed, XDEL removes an entry, or the stream has had
+        newer entries and none is left (`lost_end`). Losses before an import's first message do not
+        count."""
         after = self._after or "0-0"
         # One transaction fetches the stream's counts, one entry at or before the position
         # (`earlier`, empty if there is none), and the next batch.
         pipeline = self._redis.pipeline(transaction=True).xinfo_stream(self._key)
         pipeline.xrange(self._key, "-", after, 1).xrange(self._key, f"({after}", "+", BATCH_MAX)
         info, earlier, entries = await pipeline.execute()
-        last = info["last-generated-id"].decode()
-        deleted = info.get("max-deleted-entry-id", b"0-0").decode()
+        last_id = info["last-generated-id"].decode()
+        last_deleted_id = info.get("max-deleted-entry-id", b"0-0").decode()
         # Redis 6 does not count the added entries. The default makes any trimming beyond the
         # position count as a loss there.
-        added = info.get("entries-added", self._ordinal + info["length"] + 1)
+        added_count = info.get("entries-added", self._ordinal + info["length"] + 1)
         ids: list[str] = [id.decode() for id, _ in entries]
-        # `gaps` has the places in `ids` before which messages are missing. `ordinal` becomes that
+        # `gaps` has the indexes in `ids` before which messages are missing. `ordinal` becomes that
         # of the message just before the batch.
         gaps: set[int] = set()
-        # The stream has been trimmed up to the position, so all that it lacks came before its first
-        # entry.
-        if not earlier:
-            trimmed = added - info["length"]
-            gaps |= {0} if self._after and trimmed > self._ordinal else set()
-            ordinal = trimmed
-        else:
+        if earlier:
             ordinal = self._ordinal
-        if numbers_of(deleted) > numbers_of(self._after or (ids[0] if ids else last)):
+        else:
+            # The stream has been trimmed up to the position, so all that it lacks came before its
+            # first entry. If that is more than was read, unread messages were trimmed too.
+            trimmed_count = added_count - info["length"]
+            if self._after and trimmed_count > self._ordinal:
+                gaps.add(0)
+            ordinal = trimmed_count
+        # A deletion matters if it lies after the last message that was read, or in a new import,
+        # after the first message that there is.
+        import_start = ids[0] if ids else last_id
+        if numbers_of(last_deleted_id) > numbers_of(self._after or import_start):
             # Redis names only the last of several deleted entries, so the gap is placed there,
             # although an earlier one may have been passed.
-            gaps.add(bisect(ids, numbers_of(deleted), key=numbers_of))
-        self.lost_end = last if self._after and not ids and last != after else ""
+            gaps.add(bisect(ids, numbers_of(last_deleted_id), key=numbers_of))
+        has_lost_end = self._after and not ids and last_id != after
+        self.lost_end = last_id if has_lost_end else ""
         if ids:
             # If the batch reaches the stream's end, counting back from there corrects the ordinal
             # for any deleted entries.
-            ordinal = added - len(ids) if ids[-1] == last else ordinal
+            if ids[-1] == last_id:
+                ordinal = added_count - len(ids)
             self._after, self._ordinal = ids[-1], ordinal + len(ids)
         return [
             Message(id, fields.get(b"data", b""), at in gaps, ordinal + at + 1)

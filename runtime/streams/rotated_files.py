@@ -79,23 +79,26 @@ def _rotated_files(path: Path) -> dict[Path, int]:
 def _read(files: dict[Path, int]) -> Rotation:
     """Find the last event in the rotated files. Of the compressed ones, only the newest with an
     event is read."""
+    # A compressed file is still being written while its original exists.
     unfinished = {
         file for file in files if file.suffix in COMPRESSED and file.with_suffix("") in files
     }
     times_ns = {file: file.stat().st_mtime_ns for file in files if file not in unfinished}
     ends: list[SinkEnd] = []
-    unreadable, has_compressed = "", False
+    unreadable, has_compressed_event = "", False
     for file in sorted(times_ns, key=times_ns.__getitem__, reverse=True):
-        if has_compressed and file.suffix in COMPRESSED:
+        if has_compressed_event and file.suffix in COMPRESSED:
             continue
         try:
             end = _last_event(file)
         except Exception as error:  # noqa: BLE001 - each decompressor has errors of its own
+            # The files are read newest first, so this one matters only if no event was found yet.
             unreadable = "" if ends else f"{file.name} cannot be read ({error})"
             break
         if end is not None:
             ends.append(end)
-            has_compressed |= file.suffix in COMPRESSED
+            if file.suffix in COMPRESSED:
+                has_compressed_event = True
     last = max(ends, key=lambda end: end.position, default=None)
     newest_ns = max(times_ns.values(), default=None)
     oldest_ns = min(times_ns.values(), default=None)
@@ -115,7 +118,7 @@ def _lines(path: Path) -> Iterator[bytes]:
     """Yield the lines at the end of a file, at least the last two."""
     with path.open("rb") as file:
         start = file.read(len(LINE_START))
-        if LINE_START.startswith(start):
+        if LINE_START.startswith(start):  # The file is not compressed, so skip to its end.
             file.seek(max(0, path.stat().st_size - 2 * LINE_BYTES_MAX))
             yield from file
             return

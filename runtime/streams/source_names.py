@@ -5,6 +5,11 @@ The name must follow the content, so that the same messages are not applied twic
 place. recognition.py decides which known source this is. This file gathers the evidence. For a
 file, that is a hash of all messages that were consumed. The old messages of a stream expire, so
 there it is the first message, and the last one that was consumed.
+
+A `Progress` is the cluster's record of a known source: how many messages it has consumed (`taken`),
+and the position and the checksum of the last. Its `origin` says where the source was read and how
+it began, and is unset for a source that an older release has begun. The *own* source is the known
+one that was last read at this location.
 """
 
 from zlib import crc32
@@ -48,12 +53,16 @@ class SourceNames:
             await self.source.seek("", 0)
             first = next(iter(await self.source.read(to_end=self.once)), None)
             origin = self._origin(first)
+            # A stream is also looked up by name, since its first message may have expired.
             stream = "" if isinstance(self.source, LineSource) else name
             found = await self.cluster.query(
                 FindSources(origin.locations[0], origin.first_checksum, stream)
             )
             if first is None:
-                return given or ("" if self.intent.is_new else own_source(found, name))
+                # There is no content to compare, so only the name or the location can tell.
+                if given:
+                    return given
+                return "" if self.intent.is_new else own_source(found, name)
             if given:
                 claimed = await self._claim_given(given, found, origin)
             else:
@@ -91,6 +100,7 @@ class SourceNames:
         progress = (await self.cluster.query(ReadSource(name))).source
         if not progress.taken and not progress.origin:
             return await self._begin(name, found, origin)
+        # The cluster has no hash for a source without an origin, so compute one for it to adopt.
         digest = 0 if progress.origin else await self.check(name, progress)
         return await self._resume(name, progress, evolve(origin, digest=digest))
 
@@ -156,8 +166,9 @@ class SourceNames:
                 return False
         if not progress.taken:
             return has_same_start
+        # Only the positions of Redis have a dash, so a mismatch shows another kind of stream.
         if first and ("-" in first.position) != ("-" in progress.position):
-            return False  # The source is another kind of stream.
+            return False
         try:
             last = await self.source.seek(progress.position, 0)
         except OtherContent:
@@ -166,5 +177,7 @@ class SourceNames:
         except TooShort:
             return has_same_start or is_own
         if last is None:
-            return is_own or has_same_start or name.partition(" (")[0] == self.source.name
+            # The cluster makes a name unique with a suffix in parentheses, which does not count.
+            has_same_name = name.partition(" (")[0] == self.source.name
+            return is_own or has_same_start or has_same_name
         return crc32(last) == progress.checksum

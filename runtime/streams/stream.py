@@ -236,7 +236,8 @@ def short_name(text: str) -> str:
     if len(encoded) <= STREAM_NAME_BYTES_MAX:
         return encoded.decode()
     head = f"{crc32(encoded):08x}..."
-    return head + encoded[len(head) - STREAM_NAME_BYTES_MAX :].decode(errors="ignore")
+    tail_bytes = STREAM_NAME_BYTES_MAX - len(head)
+    return head + encoded[-tail_bytes:].decode(errors="ignore")
 
 
 async def keep_open(
@@ -254,8 +255,11 @@ async def keep_open(
             failure = error
         finally:
             await stream.close()
-        # The pause after a rotation lets the program that does it finish.
-        await (asyncio.sleep(RETRY_S) if failure is None else outage.wait(failure))
+        if failure is None:
+            # The pause after a rotation lets the program that does it finish.
+            await asyncio.sleep(RETRY_S)
+        else:
+            await outage.wait(failure)
 
 
 async def _open(stream: Stream, writing: bool) -> None:

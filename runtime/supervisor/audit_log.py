@@ -58,11 +58,17 @@ def erase_keys(directory: Path, time_ns: int) -> Iterator[str]:
     rewritten.
     """
     last = _time_text(datetime.fromtimestamp(time_ns / 1e9, UTC)).encode()
+
+    def without_key(inspection: re.Match[bytes]) -> bytes:
+        start_of_record, time = inspection.groups()
+        # The times are in ISO format, so they compare as text.
+        return start_of_record + b'"}' if time <= last else inspection[0]
+
     for name in (AUDIT_NAME, REFUSED_NAME):
         for path in (directory / name, directory / f"{name}.1"):
             try:
                 text = path.read_bytes() if path.exists() else b""
-                erased = INSPECTION.sub(lambda m: m[1] + b'"}' if m[2] <= last else m[0], text)
+                erased = INSPECTION.sub(without_key, text)
                 if erased != text:
                     replace(path, erased)
             except OSError as error:

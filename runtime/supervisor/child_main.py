@@ -158,6 +158,8 @@ def main(role: str, spec: dict[str, Any]) -> int:
 
 
 def _attach(context: ProcessContext, role: str) -> tuple[shared_memory.Attachment, Counters]:
+    """Map this process's rings and metrics. The attachment also has its *bell*, by which the other
+    processes wake it."""
     attachment = shared_memory.attach(context.memory, context.generation, role, context.eventfd)
     counters = Counters.attach(context.config.directory / "counters", role, protected=True)
     recording.record(role, attachment, counters)
@@ -200,6 +202,8 @@ def _stop_on_signal() -> Callable[[], bool]:
 
 
 def _run_gateway(context: ProcessContext) -> int:
+    """Run the gateway: load the certificates, open the ports, report them to the supervisor, and
+    serve until a drain is complete."""
     config, identity = context.config, context.identity
     limits = Limits(**identity.limits)
     files = require_certificates(config, identity.founders.values())
@@ -207,12 +211,15 @@ def _run_gateway(context: ProcessContext) -> int:
     if files is not None:
         certificates = Certificates(files, lambda message: context.report({"notice": message}))
     if identity.origin_members:
+        # This replica was restored from a backup. It must not take the address of a member of the
+        # backup's cluster, its *origin*, while that cluster still runs.
         require_origin_ended(config, identity, certificates and certificates.peers)
     listener = listen(config.host, context.port)
     resp = _resp(context)
+    resp_listener = None if resp is None else resp[0]
     attachment, counters = _attach(context, GATEWAY)
     descriptors = PythonSockets()
-    peers = _peers(context, attachment, listener, resp and resp[0], certificates, descriptors)
+    peers = _peers(context, attachment, listener, resp_listener, certificates, descriptors)
     trusts = is_own_user if config.serves_own_user_only else None
     if peers is not None and certificates is None:
         peers.trusts = trusts
@@ -244,7 +251,7 @@ def _run_gateway(context: ProcessContext) -> int:
     )
     signal.signal(signal.SIGTERM, lambda number, frame: process.drain())
     host, port = process.address
-    resp_port = None if resp is None else resp[0].getsockname()[1]
+    resp_port = None if resp_listener is None else resp_listener.getsockname()[1]
     context.report({"listening": [host, port], "resp": resp_port})
     status = process.run()
     process.close()
@@ -290,31 +297,31 @@ def _peers(
     if not config.peer_address:
         return None
     # Advertise an address that clients on other machines can use, preferably a name.
-    serving, port = str(clients.getsockname()[0]), int(clients.getsockname()[1])
+    serving_host, port = str(clients.getsockname()[0]), int(clients.getsockname()[1])
     if is_unspecified(config.host):
-        serving = host_of(config.peer_address)
+        serving_host = host_of(config.peer_address)
     elif not is_numeric(config.host):
-        serving = config.host
+        serving_host = config.host
     resp_address = ""
     if resp is not None:
         resp_host, resp_port = str(resp.getsockname()[0]), int(resp.getsockname()[1])
         resp_address = address_text(
-            (serving if is_unspecified(resp_host) else resp_host, resp_port)
+            (serving_host if is_unspecified(resp_host) else resp_host, resp_port)
         )
-    own = Hello(
+    hello = Hello(
         cluster_id=identity.cluster_id,
         source=identity.replica_id,
         target=0,
         instance=int.from_bytes(os.urandom(4), "little"),
         link=RAFT_LINK,
         address=config.peer_address,
-        serves=address_text((serving, port)),
+        serves=address_text((serving_host, port)),
         build="",
         resp=resp_address,
         release=str(installation()),
     )
     return Peers(
-        own,
+        hello,
         listen(*listen_address(config.peer_address), "--peer-address"),
         attachment.producers["receive"],
         attachment.producers["bulk_receive"],
@@ -374,10 +381,11 @@ def _run_logic(context: ProcessContext) -> int:
         raise OperatorError(str(error)) from None
     if warning := untested():
         context.report({"warning": warning})
-    stacks = (directory / "overrun.txt").open("a")
-    faulthandler.register(signal.SIGUSR1, stacks)
-    position = context.running_command()
-    position.words[PID] = os.getpid()
+    # The supervisor sends SIGUSR1 to get the stack of a slow handler (stalls.py).
+    stack_file = (directory / "overrun.txt").open("a")
+    faulthandler.register(signal.SIGUSR1, stack_file)
+    running_command = context.running_command()
+    running_command.words[PID] = os.getpid()
     # The handler does nothing, but it lets SIGCHLD interrupt a wait.
     signal.signal(signal.SIGCHLD, lambda number, frame: None)
     gc.disable()  # Logic collects between entries, never inside a handler.
@@ -387,7 +395,7 @@ def _run_logic(context: ProcessContext) -> int:
     process = start_logic(
         _wiring(context, attachment, counters),
         loader,
-        position,
+        running_command,
         socket.socket(fileno=context.snapshot_socket),
         lambda task: ForkedChild(f"leftfold: {task} {_printable(directory)}"),
         crashed_queries=context.crashed_queries,
@@ -400,18 +408,18 @@ def _run_logic(context: ProcessContext) -> int:
     os.register_at_fork(after_in_child=lambda: process.machine.stopwatch.detach())
     # Logic learns whether this replica leads from a counter of consensus.
     role = Counters.attach(directory / "counters", CONSENSUS, protected=True).counters["role"]
-    leader = list(Role).index(Role.LEADER)
-    process.reports.failures.is_leader = lambda: role.value == leader
+    leader_value = list(Role).index(Role.LEADER)
+    process.reports.failures.is_leader = lambda: role.value == leader_value
     logs = HandlerLogs(
         lambda: process.machine,
-        position.words,
+        running_command.words,
         replay_output,
-        speaks=lambda: config.follower_logs or role.value == leader,
+        speaks=lambda: config.follower_logs or role.value == leader_value,
     )
     logs.install()
     if config.under_dev:
         show_all_levels()
-    scopes = HandlerScopes(position.call)
+    scopes = HandlerScopes(running_command.call)
     scopes.install()
     process.reports.failures.context_of = scopes.context_of
     with muted(logs.is_muted), muted_outlets(logs.is_muted):

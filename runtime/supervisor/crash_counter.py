@@ -26,10 +26,11 @@ def count(directory: Path, position: dict[str, Any], status: int = 0) -> str | N
     """Count a crash in the command at `position`. Return a message if the replica must be parked."""
     position = position | {"status": status}
     record = _read(directory)
-    same = record is not None and all(
-        record.get(key) == position[key] for key in ("index", "ordinal")
-    )
-    times = int(record["times"]) + 1 if record is not None and same else 1
+    times = 1
+    if record is not None:
+        is_same_command = all(record.get(key) == position[key] for key in ("index", "ordinal"))
+        if is_same_command:
+            times = int(record["times"]) + 1
     _path(directory).write_text(json.dumps(position | {"times": times}))
     return _parked_message(position) if times >= CRASHES_MAX else None
 

@@ -61,6 +61,8 @@ class StartedBuild:
     """The name of the build's code, which leaves out the data files."""
     names: str
     sources_hex: str
+    """`names` and `sources_hex` are the fields of the `BuildRecord` that was offered: the names
+    that identify the whole build, and its packed sources."""
     copy: str | None = None
     """The directory to import it from, if its own files have changed."""
 
@@ -79,6 +81,7 @@ def import_app(config: ReplicaConfig, started: StartedBuild | None) -> App:
     copy = Path(started.copy)
 
     def kept_file(path: Path) -> Path | None:
+        """Return the copy's version of a file in the app's directory, or None if it has none."""
         name = name_within(directory, directory / path)
         return copy / name if name and (copy / name).is_file() else None
 
@@ -145,17 +148,22 @@ def _module_files(loader: BuildLoader) -> dict[str, Path]:
     """Return the app's modules by name, including the compiled and empty ones that its hash leaves
     out."""
     files = dict(loader.local_files.modules)
-    packages = {name.partition(".")[0] for name in (*files, loader.name.partition(":")[0])}
+    # Add the other imported modules of the app's top-level packages. The modules of further
+    # packages that the app's import has loaded count only if they lie in the app's directory. OWN
+    # is leftfold's own package, which never counts.
+    app_packages = {name.partition(".")[0] for name in (*files, loader.name.partition(":")[0])}
     for name, module in list(sys.modules.items()):
-        top = name.partition(".")[0]
-        if top == OWN or (top not in packages and top not in import_of(loader.app).packages):
+        top_package = name.partition(".")[0]
+        if top_package == OWN:
+            continue
+        if top_package not in app_packages and top_package not in import_of(loader.app).packages:
             continue
         file = Path(getattr(module, "__file__", None) or "")
         if file.is_file():
             # Whether the file is in the app's directory, at the path that its module's name
             # implies.
-            is_beside = name_within(loader.directory, file) == _name_in_copy(name, file)
-            if top in packages or is_beside:
+            is_in_app_directory = name_within(loader.directory, file) == _name_in_copy(name, file)
+            if top_package in app_packages or is_in_app_directory:
                 files.setdefault(name, file)
     # Add the `__init__.py` of every package above those modules.
     for name, file in list(files.items()):
@@ -175,11 +183,17 @@ def _name_in_copy(module: str, file: Path) -> str:
 
 
 def _description(loader: BuildLoader, modules: dict[str, Path]) -> dict[str, Any]:
-    """Return the arguments of `StartedCode.keep`."""
+    """Return the arguments of `StartedCode.keep`. The supervisor keeps the contents of `files`: the
+    modules, the build's data files, and any other file that the app's import has read. For the
+    remaining files beside them, the `links`, it keeps only the paths."""
     files = {_name_in_copy(name, file): file for name, file in modules.items()}
     files |= loader.local_files.wanted
-    others = loader.local_files.others
-    files |= {name: path for name, path in others.items() if path in import_of(loader.app).files}
+    neighboring_files = loader.local_files.others
+    files |= {
+        name: path
+        for name, path in neighboring_files.items()
+        if path in import_of(loader.app).files
+    }
     return {
         "build": {
             "code": loader.code_name,
@@ -187,7 +201,7 @@ def _description(loader: BuildLoader, modules: dict[str, Path]) -> dict[str, Any
             "sources_hex": loader.offered.sources.hex(),
         },
         "files": _path_texts(files),
-        "links": _path_texts(others),
+        "links": _path_texts(neighboring_files),
     }
 
 

@@ -85,7 +85,9 @@ class RateLimit:
 
     _bucket: Bucket = field(factory=lambda: Bucket(BURST_LINES, LINES_PER_S))
     _longest_ms: float = 0.0
+    """The duration of the longest event that has passed since the bucket was last full."""
     _omitted: int = 0
+    """How many events were omitted since the last one that has passed."""
     _last_omitted: SlowEvent | None = None
 
     def admit(self, event: SlowEvent, now_s: float) -> SlowEvent | None:
@@ -108,7 +110,7 @@ class RateLimit:
         flood are counted too."""
         if self._last_omitted is None:
             return None
-        self._omitted -= 1
+        self._omitted -= 1  # `admit` counts this event again if it is still omitted.
         return self.admit(self._last_omitted, now_s)
 
 
@@ -138,6 +140,8 @@ class SlowLog:
     """The time of each recent poll, and how long logic had waited for a core by then."""
     _requests: SlowRequests | None = field(default=None, init=False)
     _forget_after_s: Counter | None = field(default=None, init=False)
+    """The metric with the cluster's `--forget-after`, the time after which personal data is erased.
+    Its value is 0 without that option."""
 
     def load(self) -> None:
         """Take over the latest events of the previous run."""
@@ -155,7 +159,7 @@ class SlowLog:
         for (process, name), kind in HISTOGRAMS.items():
             histogram = Counters.attach(path, process).histograms[name]
             self._tails[process, kind] = tail = HistogramTail(histogram, self.slow_ms * NS_PER_MS)
-            tail.take()
+            tail.take()  # Discard what was recorded before the replica served.
         self._requests = SlowRequests(path, self.slow_ms * NS_PER_MS, time.time())
         self._forget_after_s = Counters.attach(path, CONSENSUS).counters["forget_after_s"]
         with suppress(OSError):  # A process may have just exited.
@@ -216,8 +220,13 @@ class SlowLog:
             return event
         if not self._logic_waits:
             return event
-        earlier = (total_ns for at_s, total_ns in self._logic_waits if at_s <= event.began_s)
-        wait_ns = core_wait_ns(self._logic_pid) - max(earlier, default=self._logic_waits[0][1])
+        # Find logic's total wait at the last poll before the event, or else at the oldest poll. The
+        # growth since then may include waits outside of the event, so it is capped at the time in
+        # which the event did not compute.
+        _, oldest_total_ns = self._logic_waits[0]
+        totals_before = (total_ns for at_s, total_ns in self._logic_waits if at_s <= event.began_s)
+        total_before_ns = max(totals_before, default=oldest_total_ns)
+        wait_ns = core_wait_ns(self._logic_pid) - total_before_ns
         wait_ms = min(wait_ns / NS_PER_MS, event.took_ms - event.cpu_ms)
         if wait_ms < STARVED_SHARE * event.took_ms:
             return event

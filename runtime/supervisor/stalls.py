@@ -15,6 +15,13 @@ does ahead of a switch to a new build. The *gateway* is the process that talks t
 
 A query that has crashed logic is answered with an error before the gateway is stopped. Otherwise its
 client would send it to the next leader. Later logic processes refuse it.
+
+A switch to a new build converts the state, and then runs the app's *migrations*. Both count as
+commands here, and `_is_upgrade` tells them from ordinary ones.
+
+The *details* of what is running are a dict: the `index` and `ordinal` of its position in the log,
+the id and the `name` of its `message`, and at most one of the keys `is_preparation`, `is_migration`
+and `is_build_change`.
 """
 
 import signal
@@ -89,6 +96,7 @@ class Stalls:
     _interrupted_ms: float = field(default=0.0, init=False)
     """How long the running query had run at its first interrupt, or 0."""
     _has_stack: bool = field(default=False, init=False)
+    """Whether the stack of what logic is running has been reported."""
 
     def poll(self, now_s: float, send_signal: Callable[[int], None], *, served: bool) -> None:
         """Check what logic is running, and act if it has run for too long. Call this several times
@@ -98,15 +106,22 @@ class Stalls:
         since its processes were last started.
         """
         config, running = self.config, self.running
-        position, number = seen = running.running(), running.interruptible_number()
+        position = running.running()
+        number = running.interruptible_number()
+        seen = position, number
         self._running_s += min(now_s - self._polled_s, STEP_S_MAX)
         self._polled_s = now_s
         self._follow_migration(served=served)
         if seen != self._seen or position is None:
-            self._seen, self._running_s, self._has_stack, self.stuck = seen, 0.0, False, None
+            # Logic has moved on, or is idle: start timing anew.
+            self._seen = seen
+            self._running_s = 0.0
+            self._has_stack = False
+            self.stuck = None
             self._interrupted_ms = 0.0
             return
-        running_ms, stuck_ms = self._running_s * 1e3, STUCK_BUDGETS * config.handler_budget_ms
+        running_ms = self._running_s * 1e3
+        stuck_ms = STUCK_BUDGETS * config.handler_budget_ms
         budget_ms = stuck_ms if running.is_preparing() else config.query_budget_ms
         # The stack is reported first, and once. After that, a query or a slice, which has a
         # `number`, is interrupted. A command has none, and can only be reported as stuck.
@@ -117,7 +132,7 @@ class Stalls:
         elif number and running_ms >= budget_ms:
             self._interrupt(number, running_ms, budget_ms, send_signal)
         elif not number and running_ms >= stuck_ms:
-            self.stuck = self.stuck or self._stuck(served=served)
+            self.stuck = self.stuck or self._report_stuck(served=served)
 
     def details(self) -> dict[str, Any]:
         """Describe what logic is running, with the name of its message."""
@@ -131,6 +146,7 @@ class Stalls:
         return details | {"name": self.names.get(str(details["message"]))}
 
     def _follow_migration(self, *, served: bool) -> None:
+        """Keep `migration` up to date, for the replica's status."""
         details = self.details() if self.migrations and self.running.applying() else {}
         if "is_migration" not in details:
             self.migration = None
@@ -150,7 +166,9 @@ class Stalls:
         details |= {"budget_ms": self.config.handler_budget_ms, "replaying": replaying}
         self.observer("overrun", details | {"stack": _read_stack(stack, size)})
 
-    def _stuck(self, *, served: bool) -> dict[str, Any]:
+    def _report_stuck(self, *, served: bool) -> dict[str, Any]:
+        """Warn that the running command keeps the replica from serving. Return its details, along
+        with that warning."""
         details = self.details()
         remedy = self._remedy(details, served=served)
         what = f"Stuck in {position_name(details)}"
@@ -163,13 +181,15 @@ class Stalls:
 
     def _remedy(self, details: dict[str, Any], *, served: bool) -> str:
         """Return the advice that tells an operator how to end a command or upgrade that hangs."""
-        where, is_migration = f"{details['index']}.{details['ordinal']}", "is_migration" in details
+        where = f"{details['index']}.{details['ordinal']}"
         if served or self.config.peer_address:
             verb = "aborts" if _is_upgrade(details) else "skips"
             remedy = f"`leftfold skip {where} --dir {self.config.directory}` {verb} it"
         else:  # A replica without peers takes no requests before it is ready.
             remedy = f"stop the replica, and start it with --skip {where}"
-        return remedy + "; the old build then serves until `leftfold upgrade --now`" * is_migration
+        if "is_migration" in details:
+            remedy += "; the old build then serves until `leftfold upgrade --now`"
+        return remedy
 
     def _interrupt(
         self, number: int, running_ms: float, budget_ms: int, send_signal: Callable[[int], None]
@@ -177,6 +197,7 @@ class Stalls:
         """Interrupt the running query or slice, or kill logic if it has ignored the interrupt."""
         if not self._interrupted_ms:
             self._interrupted_ms = running_ms
+            # Name the query or slice, since logic may be running another when the signal arrives.
             self.running.words[OVERDUE] = number
             what = SLICE if self.running.is_preparing() else self._query()
             self._warn(f"{what} has run for more than {budget_ms} ms, and is interrupted.")
@@ -186,6 +207,8 @@ class Stalls:
     def _query(self) -> str:
         """Name the running query by its key and message, for a warning."""
         query = self.running.query
+        # `query` has the query's bytes: a header, whose seventh field is the key's length, and then
+        # the key.
         key_bytes = min(COMMAND.unpack_from(query)[6], KEY_SHOWN_MAX)
         key = bytes(query[COMMAND.size : COMMAND.size + key_bytes])
         text = key.decode(errors="replace")
@@ -197,7 +220,8 @@ class Stalls:
         answered with an error."""
         running = self.running
         number = running.interruptible_number()
-        has_run_long = self._seen[1] == number and self._running_s >= SUSPECT_S
+        _, number_at_last_poll = self._seen
+        has_run_long = number_at_last_poll == number and self._running_s >= SUSPECT_S
         if not number or (status == -signal.SIGKILL and not has_run_long):
             return
         if running.is_preparing():
@@ -210,11 +234,13 @@ class Stalls:
             "replica refuses it until its next start."
         )
         self._warn(warning)
-        # Answer the query in logic's stead. Logic is gone, so `egress` still has only one producer.
+        # Answer the query in logic's stead, on `egress`, the queue in shared memory from logic to
+        # the gateway. That queue allows only one writer, but logic is gone.
         attachment = memory.attach(LOGIC, generation)
         reason = "the query has crashed the replica's logic process"
         egress = attachment.producers["egress"]
         egress.write(failed_answer(running.query, running.words[INDEX], reason))
+        # Wait until the gateway has emptied the queue, and then give it time to send the answer.
         deadline = time.monotonic() + TAKEN_S
         while egress.free() < egress.capacity and time.monotonic() < deadline:
             time.sleep(0.01)
@@ -224,7 +250,9 @@ class Stalls:
     def reset(self) -> None:
         """Forget what was running, because a new logic process starts."""
         self.running.clear()
-        self._seen, self.stuck, self.migration, self.migrations = (None, 0), None, None, {}
+        self._seen = None, 0
+        self.stuck = self.migration = None
+        self.migrations = {}
 
 
 def _is_upgrade(details: dict[str, Any]) -> bool:
@@ -259,7 +287,8 @@ def _read_stack(path: Path, offset: int) -> str:
     text = ""
     while time.monotonic() < deadline:
         time.sleep(STACK_POLL_S)
-        before, text = text, path.read_text()[offset:] if path.exists() else ""
+        before = text
+        text = path.read_text()[offset:] if path.exists() else ""
         if text == before and text.endswith("\n") and '  File "' in text:
             break
     return text

@@ -17,13 +17,15 @@ after an operator has skipped a command, or after a peer's snapshot has repaired
 four print, such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so
 no outside reader can block them. The replica's status goes to `replica.json` (status_record.py).
 
-A graceful shutdown first stops the servers beside the replica, whose last requests need it. Then it
-*drains* the replica, which answers the commands that it has accepted, takes a snapshot so that the
-next start replays nothing, and has the journal mark its end. A second signal or a timeout skips the
-remaining steps. Nothing is lost then, since the log has all commands.
+A graceful shutdown first stops the servers that run beside the replica, such as the web server,
+since their last requests need the replica. Then it *drains* the replica, which answers the commands
+that it has accepted, takes a snapshot so that the next start replays nothing, and has the journal
+mark its end. A second signal or a timeout skips the remaining steps. Nothing is lost then, since
+the log has all commands.
 
 There are two loops. `_run_generations` starts each generation and decides what follows its end, and
-`_watch` handles the events of one generation until it ends.
+`_watch` handles the events of one generation until it ends. What the operator should see goes to
+the `observer`, a function that takes an event's name and its fields.
 """
 
 import contextlib
@@ -130,7 +132,9 @@ class Supervisor:
     position: int = field(default=-1, init=False)
     """The descriptor of the memory that `running_command` maps, writable even on a full disk."""
     running_command: RunningCommand = field(init=False)
+    """The shared memory in which logic shows the command or query that it is running."""
     stalls: Stalls = field(init=False)
+    """Detects a command or a query that hangs."""
     gateway_spins: bool = field(default=False, init=False)
     """The watchdog's finding that the gateway uses CPU time without serving, as last published."""
     code: StartedCode = field(init=False)
@@ -142,6 +146,7 @@ class Supervisor:
     """How many snapshots from peers have replaced the state since the replica was last ready."""
     memory: SharedMemory | None = field(default=None, init=False)
     placement: Placement = field(init=False)
+    """Decides on which CPU cores the four processes run."""
     wake: int = field(default=-1, init=False)
     """The pipe that becomes readable when a signal arrives."""
     slow_log: SlowLog = field(init=False)
@@ -164,6 +169,7 @@ class Supervisor:
         directory = self.config.directory
         if not (directory / IDENTITY_NAME).exists():
             require_addresses(self.config)  # Check this before any file is created.
+        # This identity is used only if the directory has none yet.
         fresh = new_identity(self.config.app, limits=attrs.asdict(Limits()))
         # A process to fork the four from is already running, and its hash seed cannot change. So a
         # new replica adopts that seed.
@@ -224,14 +230,14 @@ class Supervisor:
     def _run_generations(self, identity: Identity) -> int:
         """Start and watch one generation after another, until the replica stops, fails or is
         parked. Return the exit code."""
-        restarts = 0
+        deaths_before_ready = 0
         while True:
             self.status.begin_generation()
             self.served = self.settled = self.listening = self.restart = False
             self.recovered = None
             try:
                 self._start(identity)
-                died = self._watch()
+                died_process = self._watch()
             finally:
                 self.placement.end()
                 self._end_all()
@@ -245,20 +251,20 @@ class Supervisor:
                 raise OperatorError(self.failure)
             if self.restart and not self.stopping:
                 continue
-            if died is None or self.stopping:
+            if died_process is None or self.stopping:
                 self._publish("stopped")
                 self.observer("stopped", {})
                 return EXIT_STOPPED
-            parked = self._count_crash(died)
-            if parked is not None:
-                self._publish("parked", error=parked)
-                self.observer("parked", {"error": parked})
+            parked_message = self._count_crash(died_process)
+            if parked_message is not None:
+                self._publish("parked", error=parked_message)
+                self.observer("parked", {"error": parked_message})
                 return EXIT_PARKED
-            restarts = 0 if self.served else restarts + 1
-            if restarts >= RESTARTS_IN_ROW_MAX:
-                message = f"{died} ended {restarts} times before the replica was ready; see its output above."
+            deaths_before_ready = 0 if self.served else deaths_before_ready + 1
+            if deaths_before_ready >= RESTARTS_IN_ROW_MAX:
+                message = f"{died_process} ended {deaths_before_ready} times before the replica was ready; see its output above."
                 if cause := crash_counter.memory_cause(self.died_status):
-                    message = f"{died} {cause} {restarts} times before the replica was ready: give it more memory."
+                    message = f"{died_process} {cause} {deaths_before_ready} times before the replica was ready: give it more memory."
                 self._publish("failed", error=message)
                 raise OperatorError(message)
 
@@ -277,23 +283,25 @@ class Supervisor:
             with self.code.same_leftfold():
                 self._fork(identity, ends)
 
-    def _fork(self, identity: Identity, ends: dict[str, int]) -> None:
-        """Start the four processes. `ends` are the two ends of the socket over which logic streams
-        snapshots to the journal, by process."""
+    def _fork(self, identity: Identity, snapshot_ends: dict[str, int]) -> None:
+        """Start the four processes. `snapshot_ends` are the two ends of the socket over which logic
+        streams snapshots to the journal, by process."""
         specs: dict[str, dict[str, Any]] = {}
         # The supervisor's ends of each process's two pipes: for reports, and for output.
         parent_ends: dict[str, tuple[int, int]] = {}
         child_ends: list[int] = []
-        started = self.code.prepare()
-        if started and self.code.is_app_replaced:
+        started_build = self.code.prepare()
+        if started_build and self.code.is_app_replaced:
             self.observer("notice", {"sentence": APP_REPLACED})
         try:
             for name in PROCESSES:
-                (read_end, write_end), (output, printing) = os.pipe(), os.pipe()
-                parent_ends[name] = read_end, output
-                child_ends += (write_end, printing)
-                specs[name] = self._process_spec(name, write_end, printing, ends.get(name, -1))
-                specs[name]["started"] = started
+                reports_read, reports_write = os.pipe()
+                output_read, output_write = os.pipe()
+                parent_ends[name] = reports_read, output_read
+                child_ends += (reports_write, output_write)
+                snapshot_socket = snapshot_ends.get(name, -1)
+                specs[name] = self._process_spec(name, reports_write, output_write, snapshot_socket)
+                specs[name]["started"] = started_build
             forked = fork_processes(specs, clean_environment(identity.hash_seed))
         except BaseException:
             for descriptor in (end for pair in parent_ends.values() for end in pair):
@@ -303,29 +311,31 @@ class Supervisor:
             for descriptor in child_ends:
                 os.close(descriptor)
         for name, process in forked.items():
-            read_end, output = parent_ends[name]
-            os.set_blocking(read_end, False)
-            os.set_blocking(output, False)
-            child = Child(name, process, pidfd_open(process.pid), read_end, output)
+            reports_read, output_read = parent_ends[name]
+            os.set_blocking(reports_read, False)
+            os.set_blocking(output_read, False)
+            child = Child(name, process, pidfd_open(process.pid), reports_read, output_read)
             self.children[name] = child
             for descriptor in (child.pidfd, child.reports, child.output):
                 self.selector.register(descriptor, selectors.EVENT_READ, child)
 
     def _process_spec(
-        self, name: str, writing: int, printing: int, snapshot_socket: int
+        self, name: str, reports_write: int, output_write: int, snapshot_socket: int
     ) -> dict[str, Any]:
-        """Return the arguments of a process, and the descriptors that it inherits. `writing` is its
-        pipe for reports, and `printing` is its pipe for stdout and stderr."""
+        """Return the arguments of a process, and the descriptors that it inherits. `reports_write`
+        is its pipe for reports, and `output_write` is its pipe for stdout and stderr."""
         assert self.memory is not None
         memory = self.memory.descriptors(name)
-        passed = [writing, printing, self.lock, self.memory.eventfd, self.position]
-        passed += [*memory.values(), *([] if snapshot_socket < 0 else [snapshot_socket])]
+        inherited = [reports_write, output_write, self.lock, self.memory.eventfd, self.position]
+        inherited.extend(memory.values())
+        if snapshot_socket >= 0:
+            inherited.append(snapshot_socket)
         return {
-            "descriptors": passed,
-            "printing": printing,
+            "descriptors": inherited,
+            "printing": output_write,
             "config": json.loads(self.config.to_json()),
             "generation": self.status.generation,
-            "reports": writing,
+            "reports": reports_write,
             "eventfd": self.memory.eventfd,
             "memory": memory,
             "position": self.position,
@@ -365,7 +375,7 @@ class Supervisor:
                 elif key.fd == child.output:
                     self._read_output(child)
                 else:
-                    # The process has exited.
+                    # The third descriptor, the pidfd, is readable once the process has exited.
                     child.process.wait()
                     if child.name == GATEWAY and child.process.returncode == 0:
                         drained = True
@@ -454,9 +464,11 @@ class Supervisor:
         """Handle the reports that a process has sent. An error in handling a report only causes a
         warning, unless the report is DECISIVE."""
         for line in child.read_reports(self.selector):
+            # `reporting` turns an error into a warning, so a decisive report is handled after it.
             decisive = None
             with reporting(f"A report from {child.name}", self._warn):
-                if DECISIVE.isdisjoint(report := json.loads(line)):
+                report = json.loads(line)
+                if DECISIVE.isdisjoint(report):
                     self._take_report(child, report)
                 else:
                     decisive = report
@@ -480,7 +492,7 @@ class Supervisor:
                 self.status.address = host, port
                 self.status.resp_port = resp_port
                 self.listening = True
-                self._serve()
+                self._publish_if_ready()
             case {"settled": _}:
                 self.settled = True
             case {"ready": fields}:
@@ -488,7 +500,7 @@ class Supervisor:
                 # another pipe.
                 self._read_reports(self.children[LOGIC])
                 self.recovered = fields
-                self._serve()
+                self._publish_if_ready()
             case {"restart": message}:
                 self._restart(message, report.get("unless_repeated"))
             case {"file_tokens": reloaded}:
@@ -518,13 +530,14 @@ class Supervisor:
         if self.restart:
             return
         self.restart = True
-        self.repairs += failure is not None
+        if failure is not None:
+            self.repairs += 1
         if self.repairs > REPAIRS_IN_ROW_MAX:
             self.failure = self.failure or failure
         else:
             self.observer("notice", {"sentence": message})
 
-    def _serve(self) -> None:
+    def _publish_if_ready(self) -> None:
         """Publish that the replica is ready, if it has recovered and the gateway listens."""
         if self.recovered is None or not self.listening:
             return
@@ -559,7 +572,7 @@ class Supervisor:
             if os.getpid() == 1:
                 with contextlib.suppress(ChildProcessError):
                     while os.waitpid(-1, os.WNOHANG)[0]:
-                        pass
+                        pass  # Each call reaps one that has exited.
         finally:
             if self.memory is not None:
                 self.memory.close()
@@ -598,7 +611,7 @@ class Supervisor:
             del frame
             if number == signal.SIGHUP:
                 _leave_closed_terminal()
-            self.skip_drain = self.stopping
+            self.skip_drain = self.stopping  # This is true from the second signal on.
             self.stopping = True
 
         read_end, write_end = os.pipe()

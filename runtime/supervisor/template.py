@@ -83,19 +83,21 @@ def fork_early() -> None:
 def _detach(link: socket.socket) -> int:
     """Continue with the session, descriptors and streams that a separate template would have."""
     os.setsid()
-    for standard, name in enumerate(("stdin", "stdout", "stderr")):
-        os.dup2(link.fileno(), standard)
+    for stream_number, name in enumerate(("stdin", "stdout", "stderr")):
+        os.dup2(link.fileno(), stream_number)
         # Make a new stream, since the former one remembers facts about its file, such as whether it
         # can seek.
-        file = io.FileIO(standard, "w" if standard else "r", closefd=False)
+        is_input = stream_number == 0
+        file = io.FileIO(stream_number, "r" if is_input else "w", closefd=False)
         file.name = f"<{name}>"
         stream = io.TextIOWrapper(
-            file if standard else io.BufferedReader(file),
+            io.BufferedReader(file) if is_input else file,
             "utf-8",
             getattr(sys, name).errors,
             newline="\n",
             write_through=True,
         )
+        # Python gives its own standard streams this attribute.
         vars(stream)["mode"] = file.mode[0]
         setattr(sys, name, stream)
         setattr(sys, f"__{name}__", stream)
@@ -113,7 +115,7 @@ def serve() -> int:
     ended."""
     import_modules()
     with socket.socket(fileno=os.dup(0)) as link, link.makefile("rb") as lines:
-        copies = socket.recv_fds(link, 1, DESCRIPTORS_MAX)[1]
+        received = socket.recv_fds(link, 1, DESCRIPTORS_MAX)[1]
         line = lines.readline()
     with open(os.devnull, "rb") as nothing:
         os.dup2(nothing.fileno(), 0)
@@ -121,12 +123,12 @@ def serve() -> int:
         processes: dict[str, dict[str, Any]] = json.loads(line)
         # The descriptors have other numbers here than in the supervisor, which has sent them in
         # ascending order. Translate each number in the arguments. -1 means no descriptor.
-        sent = sorted({each for spec in processes.values() for each in spec["descriptors"]})
-        copy = {-1: -1} | dict(zip(sent, copies, strict=True))
+        sent = sorted({number for spec in processes.values() for number in spec["descriptors"]})
+        local_number = {-1: -1} | dict(zip(sent, received, strict=True))
         for spec in processes.values():
-            spec |= {name: copy[spec[name]] for name in SINGLE_DESCRIPTORS}
-            spec["descriptors"] = [copy[each] for each in spec["descriptors"]]
-            spec["memory"] = {name: copy[each] for name, each in spec["memory"].items()}
+            spec |= {name: local_number[spec[name]] for name in SINGLE_DESCRIPTORS}
+            spec["descriptors"] = [local_number[number] for number in spec["descriptors"]]
+            spec["memory"] = {name: local_number[number] for name, number in spec["memory"].items()}
         fork_all(processes)
     return 0
 
@@ -162,6 +164,8 @@ def _begin(spec: dict[str, Any], descriptors: set[int], template: int) -> None:
     for descriptor in descriptors - set(spec["descriptors"]):
         os.close(descriptor)
     os.close(spec["printing"])
+    # The kernel kills this process when its parent dies. Ask for that only after the template has
+    # exited, or its exit would do so.
     while os.getppid() == template:
         time.sleep(0.0005)
     die_with_parent(spec["supervisor"])

@@ -68,6 +68,8 @@ class HandlerScopes:
             return
         scopes = sys.modules["sentry_sdk.scope"].Scope
         previous, self._call = self._call, call
+        # On leaving the time between calls, save its scopes. Each call gets copies of them. These
+        # getters come back here through `_get_scope`, but return at once, since `_call` is set.
         if previous is None or self._initial is None:
             self._initial = scopes.get_isolation_scope(), scopes.get_current_scope()
         isolation, current = self._initial

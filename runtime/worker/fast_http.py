@@ -73,6 +73,7 @@ class FastClient(PlainClient):
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
     ) -> httpx.AsyncBaseTransport:
         httpx_transport = super()._route_through(proxy, *arguments, **options)
+        # Leave the proxy to httpx unless it speaks plain HTTP and has simple credentials.
         if proxy.url.scheme != "http" or not "".join(proxy.auth or ()).isascii():
             return httpx_transport
         url = _without_credentials(proxy.url)
@@ -168,8 +169,8 @@ class _Connector(aiohttp.TCPConnector):
         found = await super()._resolve_host(host, port, traces)
         if self._destinations is None:
             return found
-        usable = self._destinations.among(host, [each["host"] for each in found])
-        return [each for each in found if each["host"] in usable]
+        usable = self._destinations.among(host, [result["host"] for result in found])
+        return [result for result in found if result["host"] in usable]
 
     def _update_proxy_auth_header_and_build_proxy_req(
         self, req: aiohttp.ClientRequest

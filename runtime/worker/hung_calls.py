@@ -62,7 +62,8 @@ class HungCalls:
     def add(self, task: Task[Any], call: HungCall) -> None:
         """Record a call that has lasted for HUNG_LEASES times its lease."""
         self.by_task[task] = call
-        self.limited[call.message_id] += call.limit is not None
+        if call.limit is not None:
+            self.limited[call.message_id] += 1
         if len(self.by_task) > self.calls_max:
             [(place, _)] = Counter(each.place for each in self.by_task.values()).most_common(1)
             self._cause = f"{len(self.by_task)} calls hang, most of them in {place}"
@@ -82,7 +83,8 @@ class HungCalls:
     def remove(self, task: Task[Any]) -> None:
         """Forget a hung call that has ended after all."""
         call = self.by_task.pop(task)
-        self.limited[call.message_id] -= call.limit is not None
+        if call.limit is not None:
+            self.limited[call.message_id] -= 1
         self._lost.discard(task)
 
     def check(self) -> None:

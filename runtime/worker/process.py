@@ -1,8 +1,9 @@
 """Runs effects: asks the cluster which are ready, leases them, and reports each result or error.
 
 A worker is stateless: it may be killed at any time, and its effects go to another one when their
-leases expire. It waits for work with a query that the cluster holds, so an idle worker writes nothing to
-the log. The cluster decides on backoff and on giving up (actors/machine/requests/effects.py).
+leases expire. It waits for work with a query that the cluster holds open until an effect is ready,
+so an idle worker writes nothing to the log. The cluster decides on backoff and on giving up
+(actors/machine/requests/effects.py).
 
 An *effect* is work with the outside world that a handler has asked for. A *lease* reserves an
 effect for one worker for a limited time, and an *attempt* is one call of the effect's function.
@@ -19,7 +20,13 @@ starts a task for each attempt. An attempt is in one of these phases (attempts.p
     HUNG        it has lasted for HUNG_LEASES leases, and has lost its slot
     REPORTING   the function has ended, and the outcome is on its way to the cluster
 
-To stop, the worker first ends the leasing, and then waits for the attempts that are not hung.
+An attempt's task is `_make_attempt`. It calls `_run_and_report`, which gets the outcome through
+`_run` (the lease's timer), `_outcome` (decoding and encoding) and `_call` (the function itself),
+and sends it with `_report`.
+
+The cluster holds results back while it has a backlog of late timers, so a result may *wait for
+timers* (results.py). To stop, the worker first ends the leasing, and then waits for the attempts
+that are not hung.
 """
 
 import asyncio
@@ -159,9 +166,10 @@ class Worker:
     _unknown: str = field(default="", init=False)
     """The names of the effect classes that the cluster's app lacks, as they were last reported."""
     _passed: tuple[tuple[int, str], ...] = field(default=(), init=False)
-    """The class and the name of each receiver that was in the cluster's last offer, but for which
-    nothing could start. The next query moves them behind the other receivers, since it can leave
-    out only FULL_MAX names."""
+    """The class and the name of each *receiver*, such as a webhook's destination, that was in the
+    cluster's last offer, but for which nothing could start. A query can exclude only a limited
+    number of busy receivers (FULL_MAX in slots.py). So the next query asks the cluster to move
+    these behind the other receivers, which would otherwise never be offered."""
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
@@ -213,6 +221,7 @@ class Worker:
         await self._standing.refresh(has_webhooks=Webhook in self._by_class)
         await self._ids.refresh(self.cluster)
         app = self.app = self._ids.app
+        # `known` has the classes that the cluster's app has too, by their id in the log.
         ids = {cls: app.id_of(cls) or 0 for cls in self._by_class}
         known = {id: cls for cls, id in ids.items() if self._ids.has_message(id)}
         self.functions = {id: self._by_class[cls] for id, cls in known.items()}
@@ -245,6 +254,7 @@ class Worker:
         self._is_leasing = self._is_stopping = False
         leasing = asyncio.create_task(source())
         try:
+            # The shield keeps a cancellation from reaching `leasing` before `_stop_leasing` does.
             await asyncio.shield(leasing)
         except asyncio.CancelledError, WorkerHangs:
             if self._failure is not None:
@@ -261,14 +271,15 @@ class Worker:
     async def run_leased(self, pending: PendingEffect) -> bool:
         """Make an attempt that another worker has leased. Returns whether it has delivered a result."""
         await self._refresh_ids()
-        finished = self.finished
+        finished_before = self.finished
+        # Take a slot for just this key, outside of any class or group.
         [slot] = self._slots.take([ReadyGroup(0, "", [pending.key])])
         attempt = self._begin(pending, slot, is_renewed=False)
         while not attempt.task.done() and attempt.phase is not AttemptPhase.HUNG:
             await asyncio.wait([attempt.task], timeout=LEASE_MIN_S)
         if self._failure is not None:
             raise self._failure
-        return self.finished > finished
+        return self.finished > finished_before
 
     async def _stop_leasing(self, leasing: asyncio.Task[None]) -> None:
         """Stop leasing, but first wait briefly for the leases that were already asked for.
@@ -330,10 +341,12 @@ class Worker:
         """Ask the cluster to lease the effects in these slots. Begin an attempt for each lease that
         it grants, and free the other slots."""
         self._is_leasing = True
-        renewed = {id for id, options in self._options.items() if options.heartbeat_timeout_s}
+        renewed_ids = {id for id, options in self._options.items() if options.heartbeat_timeout_s}
+        # Tell the cluster which effect runs alone in the second process. None does if that process
+        # cannot start, for which `obstacle` gives the reason.
         isolated_key = "" if self.trials.obstacle else self.trials.running
         requests = [
-            LeaseEffect(slot.key, slot.key == isolated_key, slot.message_id in renewed)
+            LeaseEffect(slot.key, slot.key == isolated_key, slot.message_id in renewed_ids)
             for slot in taken
         ]
         leases = await self.cluster.ask_each(requests)
@@ -348,7 +361,7 @@ class Worker:
             if self._slots.by_key[slot.key] > 1:
                 warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
                 self.cluster.report("warning", warning)
-            self._begin(lease.effect, slot, is_renewed=slot.message_id in renewed)
+            self._begin(lease.effect, slot, is_renewed=slot.message_id in renewed_ids)
 
     def _begin(self, pending: PendingEffect, slot: Slot, *, is_renewed: bool) -> LeasedAttempt:
         end_s = time.monotonic() + self._options[pending.message_id].lease_s
@@ -375,19 +388,30 @@ class Worker:
         self.cluster.report("warning", warning)
 
     async def _wait_for_effects(self) -> Keys | None:
-        """The ready effects for which there is room. None if the worker has to look again first."""
+        """Wait for ready effects for which there is room, and return them. Return None if the wait
+        was interrupted by `_end_wait`, or if no class had room."""
         slots, standing = self._slots, self._standing
         wait_s = IDS_S if self._unknown or standing.is_waiting else WAIT_S
-        classes, full = slots.open_classes(), slots.full_names()
+        classes_with_room, full_names = slots.open_classes(), slots.full_names()
         wait_ms = round(wait_s * 1e3)
         request = ReadyEffects(
-            classes, self.concurrency, full, True, wait_ms, self._passed, standing.copy_id
+            classes_with_room,
+            self.concurrency,
+            full_names,
+            True,
+            wait_ms,
+            self._passed,
+            standing.copy_id,
         )
+        # This timeout has no deadline. `_end_wait` gives it one, to interrupt the query.
         wait = asyncio.timeout(None)
         try:
             async with wait:
                 self._waiting = request, wait
-                return await (self.cluster.query(request) if classes else asyncio.sleep(wait_s))
+                if classes_with_room:
+                    return await self.cluster.query(request)
+                await asyncio.sleep(wait_s)
+                return None
         except TimeoutError:
             if not wait.expired():
                 raise
@@ -399,7 +423,8 @@ class Worker:
         """Interrupt the query for ready effects, if one is waiting, so that the worker looks
         again."""
         if self._waiting is not None:
-            (_, wait), self._waiting = self._waiting, None
+            _, wait = self._waiting
+            self._waiting = None
             wait.reschedule(0)
 
     def _take(self, ready: Keys) -> list[Slot]:
@@ -409,9 +434,10 @@ class Worker:
         if ready.suspects and self.trials.prepare():
             taken += islice(slots.take(ready.suspects), 1)
             self.trials.running = taken[0].key if taken else ""
+        # A cluster that reports no groups lists only the keys.
         taken += slots.take(ready.groups or [ReadyGroup(0, "", ready.keys)])
         passed = (group for group in ready.groups if not group.keys or slots.is_held_back(group))
-        self._passed = (*((group.message_id, group.receiver or group.host) for group in passed),)
+        self._passed = tuple((group.message_id, group.receiver or group.host) for group in passed)
         return taken
 
     def _end_call(self, attempt: LeasedAttempt) -> None:
@@ -419,7 +445,7 @@ class Worker:
         which the held query leaves out."""
         if attempt.phase in WITH_SLOT:
             self._slots.release(attempt.slot)
-        else:
+        else:  # The call was hung, and has lost its slot already.
             self._hung.remove(attempt.task)
         attempt.phase = AttemptPhase.REPORTING
         if self._waiting is not None:
@@ -466,7 +492,8 @@ class Worker:
                 )
                 self.cluster.report("warning", warning)
         else:
-            self.finished += has_finished
+            if has_finished:
+                self.finished += 1
 
     async def _run_in_span(self, attempt: LeasedAttempt) -> None:
         name = self.app.messages[attempt.pending.message_id].__name__
@@ -519,8 +546,9 @@ class Worker:
         except Rejected as rejected:
             await self._report(self._note_failure(pending, rejected, NEW_CODE), attempt)
             return
-        self.finished += done.changed
-        if not done.changed:
+        if done.changed:
+            self.finished += 1
+        else:
             cls = self.app.messages.get(outcome.message_id, type(None))
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
@@ -547,6 +575,7 @@ class Worker:
         attempt.phase = AttemptPhase.OVERDUE
         attempt.follower = asyncio.create_task(self._follow_overdue(attempt))
         self.trials.end(attempt.key)
+        # An infinite duration makes the attempt's group count as timed out.
         self._slots.note_duration(attempt.slot, inf, has_failed=True)
 
     async def _follow_overdue(self, attempt: LeasedAttempt) -> None:
@@ -555,27 +584,30 @@ class Worker:
         pending = attempt.pending
         cls = self.app.messages[pending.message_id]
         function, lease_s = self._by_class[cls], options_of(cls).lease_s
-        place = self._place_of(attempt, function)
-        reason = f"no result within the lease of {lease_s:g} s: it is still in {place}"
+        location = self._location_of(attempt, function)
+        reason = f"no result within the lease of {lease_s:g} s: it is still in {location}"
         self.cluster.report("warning", f"{self._name(pending)} has {reason}.")
         # Without this report, the cluster would assume that the call has killed its worker.
         await self.cluster.ask(FailEffect(pending.key, pending.attempts, shortened(reason)))
 
         lease_s = max(lease_s, LEASE_MIN_S)
         await asyncio.sleep((HUNG_LEASES - 1) * lease_s)
-        place, limit = self._place_of(attempt, function), concurrency_of(function, cls)
+        location, limit = self._location_of(attempt, function), concurrency_of(function, cls)
         attempt.phase = AttemptPhase.HUNG
         self._slots.release(attempt.slot)
-        self._hung.add(attempt.task, HungCall(pending.message_id, cls.__name__, place, limit))
+        self._hung.add(attempt.task, HungCall(pending.message_id, cls.__name__, location, limit))
         self._end_wait()
-        warning = f"{self._name(pending)} hangs in {place}, and loses its slot: give it a timeout."
+        warning = (
+            f"{self._name(pending)} hangs in {location}, and loses its slot: give it a timeout."
+        )
         self.cluster.report("warning", warning)
 
         await asyncio.sleep((LOST_LEASES - HUNG_LEASES) * lease_s)
         self._hung.lose(attempt.task)
         self._end_wait()
 
-    def _place_of(self, attempt: LeasedAttempt, function: Function) -> str:
+    def _location_of(self, attempt: LeasedAttempt, function: Function) -> str:
+        """Name the function and the line in which an attempt waits, in its coroutine or thread."""
         stack = stack_of_coroutine(attempt.awaited) or stack_of_thread(
             self._threads.thread_with(running_attempt, attempt)
         )
@@ -611,6 +643,7 @@ class Worker:
         app = self._ids.app
         try:
             outcome = app.encode_result(effect, result, self.cluster.message_bytes_max)
+            # Decode the result again, only to check that it can be read.
             app.decode(outcome.message_id, outcome.body)
         except Exception as error:  # The function has done its work: repeating it would not help.
             raise PermanentError(f"the result cannot be delivered: {error}") from error
@@ -641,6 +674,7 @@ class Worker:
         reason = shortened(reason)
         report = FailEffect(pending.key, pending.attempts, reason, round(backoff_ns), permanent)
         if isinstance(error, RetryAfter) and error.pause is not None:
+            # The function asks that related effects wait too. `pause` says which ones.
             others_pause_ns = round(error.seconds * SECOND_NS)
             return evolve(report, others=error.pause, others_pause_ns=others_pause_ns)
         return report

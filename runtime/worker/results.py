@@ -1,13 +1,20 @@
 """Sends a worker's results to the cluster.
 
-A result runs a handler. So it waits for a backlog of timers like any command, and so does whatever
-follows it in its session. In an app with timers, results therefore have a session of their own. If
-only the cluster's code has timers so far, the worker merely stands still during the wait, and no
-lease ends meanwhile.
+When a cluster has a backlog of timers that are due, it may hold commands back until those timers
+have run. A result is delivered to a handler, so it is held back like any other command. A session's
+requests run in order, so everything that the worker sends after the result would be held back too,
+including its requests for leases.
 
-Guarantees: the effects of results that wait stay leased, and the worker goes on with others. So the wait
-makes no effect run again, and none misses its retry period, unless WAITING_MAX results wait. While the
-cluster takes results, however slowly, they do not pile up.
+In an app with timers, results therefore have a session of their own. While they are held back, the
+worker renews their leases on its main session, so that their effects do not run again. It also goes
+on with other effects, so that none misses its retry period.
+
+Two limits keep unanswered results from piling up. While the cluster answers results, however
+slowly, the worker stops leasing if more are unanswered than its concurrency. While results are held
+back, that would stop all work, so the limit is then WAITING_MAX.
+
+If only the cluster's code has timers, because the worker runs an older build, results share the
+main session. The worker then merely stands still during a backlog, and no lease ends meanwhile.
 """
 
 import asyncio
@@ -53,8 +60,9 @@ class Results:
     cluster: ServiceClient
     concurrency: int
     may_wait: bool
-    """Whether the app has timers. The worker's `wait_for_timers_s` may differ from the
-    cluster's."""
+    """Whether the app has timers. The app's setting `wait_for_timers_s` also decides whether
+    results are held back, but it is not consulted, since the cluster's code may set it
+    differently."""
     _own_session: ServiceClient | None = field(default=None, init=False)
     _unanswered: set[_Unanswered] = field(factory=set[_Unanswered], init=False)
     _silent_ticks: int = field(default=0, init=False)

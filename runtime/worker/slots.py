@@ -4,17 +4,22 @@ A *slot* is one unit of that concurrency. An effect may belong to a *group*, whi
 declared by the app, or is the *host* of a webhook's URL. A host may serve several *receivers*,
 which are told apart so that one of them cannot hold up the others.
 
-Each effect class keeps a reserve of slots that the others cannot take. Within a class:
+The cluster lists the ready effects in *offers* (`ReadyGroup`). An offer has the keys of effects
+with the same class, group and receiver. Its field `host` holds the group, even a declared one.
 
-- A host gets a further slot only while it has fewer than are free: alone it can take half, and leaves
-  room for the next. A declared group may go on until only a tenth of all slots is free.
-- A receiver that was not slow may start its first few attempts, even if the others on its host have used
-  up that share. A host's first attempts have a share of the same size.
-- The groups and receivers whose last attempt was slow together leave a tenth of their slots. Those whose
-  last attempt timed out together leave half. So do the other receivers on their hosts, which may be dead
-  too.
+Each effect class keeps a reserve of slots that the others cannot take. Within a class, a *share* is
+the most slots that a set of effects may hold:
 
-The groups within such a share take turns at it, however many they are.
+- A host gets a further slot only while it has fewer than are free. So one host alone can take half,
+  and leaves room for the next. A declared group may go on until only a tenth of all slots is free.
+- A receiver that was not slow may start a few attempts, its *first* ones, even if the other
+  receivers on its host have used up the host's share. The first attempts on one host are counted
+  separately, and may also take half.
+- A group or a receiver has a *delay* if its last attempt was slow or timed out. All slow ones
+  together must leave a tenth of the slots free, and all timed-out ones together must leave half. If
+  a receiver has timed out, the others on its host may be dead too, so they must also leave half.
+
+The groups with the same delay take turns at their common share, however many they are.
 
 Most shares are written as `held < free`. Each slot that is taken raises the one and lowers the
 other, so the test fails at half: of 100 free slots, a host gets 50, and the next host 25.
@@ -112,21 +117,28 @@ class Slots:
     def full_names(self) -> list[str]:
         """The groups and receivers for which no further effect may start."""
         free = self.total - self.used
+        # List the hosts that can start nothing, then the running groups and receivers that have
+        # used up their own share, and then those whose delay's share is used up.
         full = [host for host in self._firsts_by_host if self._is_full(host, free)]
         for group, receiver in self._by_receiver:
             if not self._admits(group, receiver, free):
                 full.append(receiver or group)
-        if not (spent := self._spent_shares()):
+        spent = self._spent_shares()
+        if not spent:
             return full[:FULL_MAX]
         delayed = (name for name, share in self._delays.items() if share in spent)
-        return [*dict.fromkeys(islice(chain(full, delayed), FULL_MAX))]
+        names = islice(chain(full, delayed), FULL_MAX)
+        return [*dict.fromkeys(names)]  # This removes duplicates, and keeps the order.
 
     def has_more_room(self, open_classes: Sequence[int], full_names: Sequence[str] | None) -> bool:
         """Whether there is room for a class, a group or a receiver that had none when these were
         listed."""
         if any(self._free_for(id) > 0 for id in self.limits if id not in open_classes):
             return True
-        return bool(full_names) and not set(self.full_names()).issuperset(full_names)
+        if not full_names:
+            return False
+        are_all_still_full = set(self.full_names()).issuperset(full_names)
+        return not are_all_still_full
 
     def take(self, offers: Sequence[ReadyGroup]) -> Iterator[Slot]:
         """Occupy a slot for as many ready effects as may begin. The least busy groups come first."""
@@ -144,7 +156,8 @@ class Slots:
 
     def is_held_back(self, offer: ReadyGroup) -> bool:
         """Whether these effects wait because they are slow, while others of their class could start."""
-        if (offer.receiver or offer.host) not in self._delays and offer.host not in self._delays:
+        has_delay = (offer.receiver or offer.host) in self._delays or offer.host in self._delays
+        if not has_delay:
             return False
         return self._free_for(offer.message_id) > 0 and self._slot_for("", offer) is None
 
@@ -153,7 +166,8 @@ class Slots:
         self._count(slot, -1)
 
     def note_duration(self, slot: Slot, seconds: float, *, has_failed: bool) -> None:
-        """Remember how an attempt of a group has ended."""
+        """Remember how an attempt of a group has ended. This replaces the earlier delays of its
+        group and its receiver, so a quick attempt clears them."""
         self._delays.pop(slot.group, None)
         self._delays.pop(slot.receiver, None)
         if not slot.group or seconds <= SLOW_S:
@@ -180,6 +194,7 @@ class Slots:
             return None
         if not group:
             return Slot(key, id, group)
+        # A receiver's own delay takes precedence over its host's.
         _, delay = self._delays.get(receiver) or self._delays.get(group) or (id, None)
         if not self._admits(group, receiver, free):
             return None
@@ -195,13 +210,19 @@ class Slots:
             return self.total - self.used
         if self._by_class[id] + self.hung.get(id, 0) >= self.limits[id]:
             return 0
-        free, reserve = self.total - self.used, self.total // (2 * len(self.limits))
-        # There are too many classes, so the classes that run nothing share a reserve.
+        free = self.total - self.used
+        reserve = self.total // (2 * len(self.limits))
         if not reserve:
-            return free - self.total // SPARE_SHARE if self._by_class[id] else free
-        for other, limit in self.limits.items():
-            if other != id and (running := self._by_class[other]) < reserve:
-                free -= max(0, min(reserve, limit) - running)
+            # There are too many classes for each to have a reserve. Instead, the classes that are
+            # running leave a tenth of all slots to those that run nothing.
+            if self._by_class[id]:
+                return free - self.total // SPARE_SHARE
+            return free
+        for other_id, limit in self.limits.items():
+            running = self._by_class[other_id]
+            if other_id != id and running < reserve:
+                unused_reserve = max(0, min(reserve, limit) - running)
+                free -= unused_reserve
         return free
 
     def _admits(self, group: str, receiver: str, free: int) -> bool:
@@ -234,7 +255,8 @@ class Slots:
             return self._by_delay[id, delay] < free
         # Slow groups leave a tenth of the slots that are free or held by delayed groups, or as many
         # as they hold if that is fewer.
-        spare = (sum(self._by_delay[id, each] for each in Delay) + free) // SPARE_SHARE
+        held_by_delayed = sum(self._by_delay[id, kind] for kind in Delay)
+        spare = (held_by_delayed + free) // SPARE_SHARE
         return free > min(self._by_delay[id, Delay.SLOW], spare)
 
     def _spent_shares(self) -> set[tuple[int, Delay]]:
@@ -260,5 +282,6 @@ class Slots:
 
 def _add(counter: Counter[T], name: T, change: int) -> None:
     """Change a count, and remove it if it becomes 0."""
-    if count := counter.pop(name, 0) + change:
+    count = counter.pop(name, 0) + change
+    if count:
         counter[name] = count

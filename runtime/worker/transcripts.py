@@ -1,9 +1,10 @@
 """Keeps the bytes of a webhook's response, so that its status counts even if the HTTP library refuses
 the rest. No I/O.
 
-Receivers frame responses wrongly by accident, and both libraries then drop the status along with the
-response. Each client copies what it reads into the transcript of the task that has sent the request
-(plain_http.py, fast_http.py). A proxy's answer to CONNECT is never copied: it says nothing of the webhook.
+Some receivers send malformed responses by accident, and both httpx and aiohttp then drop the status
+along with the response. So each client copies what it reads into a *transcript*, which belongs to
+the task that has sent the request (plain_http.py, fast_http.py). A proxy's answer to CONNECT is
+never copied: it says nothing of the webhook.
 """
 
 import re

@@ -66,6 +66,7 @@ class Trials:
         self._used_s = time.monotonic()
         if self.running:
             return False
+        # A suspect may begin once the second process is ready, or if an `obstacle` rules it out.
         if self.start is None:
             self.obstacle = "this worker cannot start another process"
         elif self._keeper is None and self._used_s >= self._restart_s:

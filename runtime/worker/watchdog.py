@@ -1,10 +1,16 @@
 """Ends a worker's process when a call that hangs keeps the worker from doing so itself.
 
-An async function that makes a blocking call stops the event loop, and with it every lease's timer and
-the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop's threads. Either also
-keeps Python from exiting. So a thread of its own watches both, names the culprit, and enforces a
-deadline once the worker is stopping. It counts its own ticks, since a machine that was paused has not
-hung. Only the grace period goes by the clock, as it does for the platform that kills the worker.
+An async function that makes a blocking call stops the event loop, and with it every lease's timer
+and the handling of signals. Calls of `asyncio.to_thread` that hang use up the loop's threads.
+Either also keeps Python from exiting. So a thread of its own watches both, names the culprit, and
+enforces a deadline once the worker is stopping.
+
+A *probe* is a task that keeps using the loop or its pool of threads, and resets a counter each time
+that works. The watchdog's thread raises that counter on each *tick*, every TICK_S. It counts ticks
+instead of reading the clock, since a machine that was paused has not hung. Only the *grace period*,
+the longest time from a signal to the exit, goes by the clock, as it does for the platform that
+kills the worker. A *lease* is the time that the cluster allows for one call of an effect's
+function.
 
 The watchdog ends the process in these cases:
 
@@ -163,9 +169,10 @@ class Watchdog:
             _exit(1, self._failure)
         blocked = [
             self._describe(probe, probe.find_cause()) for probe in self._probes if probe.is_blocked
-        ][:1]
+        ]
         notice = "The worker exits without waiting for the calls that hang or need more time."
-        _exit(0, ". ".join([*blocked, notice]), self.before_exit)
+        # Name only the first blocked probe, since a blocked loop also silences the pool's probe.
+        _exit(0, ". ".join([*blocked[:1], notice]), self.before_exit)
 
     def _check_probes(self) -> None:
         """Count a tick for each probe. Warn of one that is blocked, and end the process if it stays

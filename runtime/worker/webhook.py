@@ -115,6 +115,8 @@ class WebhookSender:
     async def _exchange(self, request: httpx.Request, end_s: float) -> httpx.Response:
         """Send a request, and return the response as soon as its head is complete. If only the
         status has arrived by `end_s`, return a response with that status."""
+        # The transcript collects the response's raw bytes. The timeout has no deadline, until
+        # `end_if_answered` gives it one. Without a status, the wait goes on until the lease ends.
         transcript, wait = Transcript(), asyncio.timeout(None)
 
         def end_if_answered() -> None:
