@@ -122,8 +122,16 @@ class FieldChanges:
         self._type_names = names
         existing = ((id, key) for id in types for key in actors.get(id, ()))
         compared = [actor for actor in dict.fromkeys((*known, *existing)) if actor not in besides]
-        _native.compare_actors(self._recording, compared, step, False)
-        self._note_graphs(compared, step)
+        # The index has only previews of a graph's fields, so a change inside one of its objects may
+        # not show. Every graph therefore counts as touched.
+        candidates = compared if _native.count_owned() else ()
+        graphs = {
+            (id, key): None for id, key in candidates if _native.has_owner(actors[id].get(key))
+        }
+        trees = [actor for actor in compared if actor not in graphs]
+        _native.compare_actors(self._recording, trees, step, False)
+        _native.compare_actors(self._recording, graphs, step, True)
+        self._note_graphs(graphs, step)
 
     def _note_graphs(self, actors: Iterable[Actor], step: int) -> None:
         """Record the pseudo-field GRAPH for each of these actors that now has shared or undeclared
