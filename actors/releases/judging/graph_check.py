@@ -160,11 +160,14 @@ class GraphCheck:
             moving += f", which then needs version={step + 1}"
         renaming = f'App(..., renamed={{"{owner}.{loss.name}": "its_new_name"}})'
         alternative = f"if it was renamed, write {renaming}; if it is a property now, {moving}"
-        # An object can keep an unnamed attribute if it has a `__dict__` (a nonzero offset), and no
-        # property hides that name.
-        is_hidden = isinstance(kinds.class_default(loss.cls, loss.name), property)
-        can_be_kept = bool(loss.cls.__dictoffset__) and not (is_hidden or loss.is_left_out)
-        return evolve(problem, alternative=alternative, can_be_kept=can_be_kept)
+        return evolve(problem, alternative=alternative, can_be_kept=_can_be_kept(loss))
+
+
+def _can_be_kept(loss: Loss) -> bool:
+    """Tell whether the objects could keep a lost attribute. They can if they have a `__dict__` (a
+    nonzero offset), no property hides that name, and no upcaster has left the attribute out."""
+    is_hidden = isinstance(kinds.class_default(loss.cls, loss.name), property)
+    return bool(loss.cls.__dictoffset__) and not (is_hidden or loss.is_left_out)
 
 
 def _is_validated(cls: type) -> bool:
