@@ -9,7 +9,7 @@
 
 #include "invariant.h"
 
-/* A log that has grown beyond CAPACITY_KEPT changes frees its memory when its transaction ends. */
+/* A log that has grown beyond CAPACITY_KEPT changes shrinks again when its transaction ends. */
 enum { CAPACITY_FIRST = 64, CAPACITY_KEPT = 1 << 16 };
 
 THREAD_LOCAL struct undo_log *active_log;
@@ -76,10 +76,11 @@ static void reset(struct undo_log *log)
     log->has_shifts = log->has_unindexed = log->has_touched = log->has_mutable = log->has_exposed = 0;
     log->has_new_class = 0;
     Py_CLEAR(log->new_orders);
-    if (log->capacity > CAPACITY_KEPT) {
-        free(log->changes);
-        log->changes = NULL;
-        log->capacity = 0;
+    /* The log keeps a small array, so that `changes` is never NULL. If shrinking fails, it keeps the large one. */
+    struct change *shrunk = log->capacity > CAPACITY_KEPT ? realloc(log->changes, CAPACITY_FIRST * sizeof *shrunk) : NULL;
+    if (shrunk) {
+        log->changes = shrunk;
+        log->capacity = CAPACITY_FIRST;
     }
 }
 
