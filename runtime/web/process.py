@@ -1,11 +1,20 @@
 """The web server's process: it builds the parts, and tells them what the cluster sends.
 
 A *page* is a browser's WebSocket. The *gate* judges every request (access/gate.py), and the *feed*
-holds the events that pages and streams read (events/).
+holds the events that pages and streams read (events/). A *stream* is an HTTP response with
+server-sent events. A *live query* is answered again, to its page, whenever its answer changes
+(live/). The *link* is the one connection to the cluster, which all of them share.
+
+A *build* is one version of the app, and an *activation* is the cluster's switch to another build.
+The *policy* is the active build's rules of access, by which the gate judges. So after an
+activation, events are held back until the new build and its policy are loaded.
 
 `WebServer.run` serves until it is cancelled; routes.py has the routes. One task polls the cluster for
 changes, shortly after a reply or an event and otherwise at an interval. Its answer says which live
 queries to rerun, and whether another build of the app is active.
+
+After building the parts, the class has three sections: the link's callbacks, which pass on what the
+cluster sends; the poll, with the loading of builds; and `run`.
 """
 
 import asyncio
@@ -72,6 +81,7 @@ FOR_THE_FEED = SlotType.EVENT, SlotType.PROGRESS
 CHANGES = SlotType.EVENT, SlotType.REPLY
 """The frames that show that the state may have changed, so that a poll is worthwhile."""
 NOTICES = SlotType.QUEUED, SlotType.BUILD
+"""The frames that concern the whole web server: a notice of overload, and an activation."""
 
 
 class WebServer:
@@ -158,6 +168,7 @@ class WebServer:
 
     def cluster_connected(self, welcome: frames.Welcome) -> None:
         """Continue everything on the new connection."""
+        # If this is another cluster, then all log indexes and ids that are known here are void.
         if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
             self.replies.checked_index = self.live.results.index = 0
             self.gate.cluster_replaced()
@@ -172,7 +183,7 @@ class WebServer:
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = batch_bytes(welcome.frame_bytes_max)
         self.pages.newest_index = self._activation_index = 0
-        # This request must precede the poll.
+        # This request must precede the poll, or an activation between the two would go unnoticed.
         self.link.send(frames.follow_activations(), is_answered=False)
         self.gate.reconnected()
         self._writable.set()
@@ -210,13 +221,15 @@ class WebServer:
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
         """Pass each frame on to its recipient."""
         self.pages.note_leader(received)
-        others = self.live.take_unchanged(received, asyncio.get_running_loop().time())
+        # First take out the answers which only confirm that live queries are unchanged.
+        remaining = self.live.take_unchanged(received, asyncio.get_running_loop().time())
         self.pages.expect_flush()
         try:
-            has_changed, has_live_answers = self._dispatch(others)
+            has_changed, has_live_answers = self._dispatch(remaining)
         finally:
             self.pages.flush()
-        if has_live_answers or len(others) < len(received):
+        has_unchanged_answers = len(remaining) < len(received)
+        if has_live_answers or has_unchanged_answers:
             self._run_live()
         if has_changed and self.live and self._delayed_poll is None:
             later = asyncio.get_running_loop().call_later
@@ -259,6 +272,8 @@ class WebServer:
             self._pause_events(frames.Activation.unpack(frame))
 
     def _run_live(self) -> None:
+        """Run the live queries that are due, and flush the pages that wait for theirs to reach a
+        log index."""
         self.live.run_due(asyncio.get_running_loop().time())
         if self.live.needs_report:
             self.poll_soon()
@@ -271,7 +286,7 @@ class WebServer:
         while True:
             await self.feed.progressed.wait()
             self.feed.progressed.clear()
-            pages = (each.events for each in self.pages.all() if each.events.cursors)
+            pages = (page.events for page in self.pages.all() if page.events.cursors)
             readers = [*pages, *self.streams.open.values()]
             for at in range(0, len(readers), PROGRESS_READERS):
                 for reader in readers[at : at + PROGRESS_READERS]:
@@ -297,6 +312,8 @@ class WebServer:
             load = WebLoad(self.live.session, len(self.pages.by_address), len(self.live))
             with_usage = self.config.limits.user_reserve_percent > 0
             request = ReadChanges(after, load, with_usage=with_usage)
+            # These subscribers may share the result of a running live query, if this poll shows
+            # that the result is still current.
             joining = self.live.take_joining()
             index, changes = await self.calls.system_query(request)
             self.feed.note_contact()
@@ -313,19 +330,23 @@ class WebServer:
                 self.feed.resume()
             if welcome is self.welcome:
                 self.gate.confirm_policy()
-            self._checked(index)
+            self._note_build_checked(index)
             self.live.share_results(joining)
             self._run_live()
             await asyncio.sleep(polled_s + POLL_MIN_S - loop.time())
-            pause_s = (
-                POLL_STALE_S if self.live.has_stale else INTERVAL_S if self.live else POLL_IDLE_S
-            )
+            if self.live.has_stale:
+                pause_s = POLL_STALE_S
+            elif self.live:
+                pause_s = INTERVAL_S
+            else:
+                pause_s = POLL_IDLE_S
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._poll.wait()
 
-    def _checked(self, index: int) -> None:
-        """Record that the build which was active at this index is loaded, or cannot be loaded."""
+    def _note_build_checked(self, index: int) -> None:
+        """Record that the build which was active at this index is loaded, or cannot be loaded.
+        Then retry the replies that were withheld because they could not be decoded without it."""
         self.replies.checked(index)
         if self.replies.has_withheld and self.gate.is_open:
             self.replies.has_withheld = False
@@ -365,6 +386,8 @@ class WebServer:
         self._warn_about_own_app(is_release)
 
     def _warn_about_own_app(self, is_release: bool) -> None:
+        """Warn of problems that arise if the web server was given its own App, which is not the one
+        that the cluster runs."""
         if (other_app := self._builds.other_app) and is_release:
             self.warn(
                 f"The cluster has activated another build of {other_app}. Its guards apply here, "
@@ -388,8 +411,8 @@ class WebServer:
     def _disconnect_all(self, reason: str) -> None:
         for page in self.pages.all():
             page.refuse(reason, again=True)
-        for end in [*self.streams.open]:
-            end()
+        for end_stream in [*self.streams.open]:
+            end_stream()
 
     # Running
 

@@ -36,6 +36,7 @@ class TimeLimit:
         task = asyncio.current_task(self._loop)
         if task is None or kind is GeneratorExit:  # The garbage collector ends an abandoned task.
             return
+        # A task's deadline is removed when the task is cancelled for being late.
         is_late = self._deadlines_s.pop(task, None) is None
         # If somebody else has cancelled the task too, it stays cancelled.
         if is_late and task.uncancel() == 0 and kind is asyncio.CancelledError:

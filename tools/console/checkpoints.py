@@ -43,6 +43,7 @@ class Checkpoints:
     """Keeps a bounded number of checkpoints, evenly spaced by the work of replaying the log."""
 
     work: Path
+    """The console's private directory, which has the checkpoints' sockets."""
     interval: int = 20_000
     """Commands and entries between two checkpoints. It doubles when there are too many."""
     pids: dict[int, int] = field(factory=dict[int, int], init=False)
@@ -136,6 +137,7 @@ def _pages_at_most(faults: list[int], resident_pages: int) -> int:
 
 
 def _serve(listener: socket.socket, answer: RequestHandler, parent: int) -> NoReturn:
+    """Be a checkpoint: answer each connection in a fork of its own, until killed."""
     try:
         die_with_parent(parent)
         make_expendable()

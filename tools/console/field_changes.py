@@ -9,6 +9,10 @@ gets its values by replaying from a checkpoint instead (checkpoints.py).
 A *change* is a field's new fingerprint at a step, where b"" means that the field is gone. A *touch*
 says that a step has reached or changed an actor. Both are appended to flat lists: two values for a
 touch (step, actor id), and four for a change (actor id, field, step, fingerprint).
+
+A *graph* is an actor that has shared or undeclared objects, and any other actor is a *tree*.
+`_native.has_owner` tells whether an actor is a graph, and `_native.count_owned` is 0 if none is.
+EXISTS, TOUCHED and GRAPH are pseudo-fields, which are recorded like real ones (index_files.py).
 """
 
 from collections.abc import Callable, Container, Iterable
@@ -68,7 +72,7 @@ class FieldChanges:
 
     machine: Machine
     position: memoryview
-    """The machine's current position."""
+    """The machine's current position: the index of the entry, and the ordinal of the step."""
     rows: Rows
     first_step: int | None = field(default=None, init=False)
     """The number of the current entry's first step. A change belongs to that step plus its ordinal
@@ -97,6 +101,7 @@ class FieldChanges:
         changed = self._changed
         if changed and self.first_step is not None:
             step = self.first_step + self.position[1]
+            # The last argument makes each actor count as touched, even if no field differs.
             _native.compare_actors(self._recording, changed, step, True)
             self._note_graphs(changed, step)
             if len(changed) >= OBSERVED_MAX:  # The machine has left out the rest.
@@ -109,17 +114,21 @@ class FieldChanges:
         """
         self._recording.types.clear()
         types, actors = self.machine.app.actor_types, self.machine.state.actors
-        known, names = self._recording.known, {id: actor.name for id, actor in types.items()}
-        fields = {id: {EXISTS, *attrs.fields_dict(actor.cls)} for id, actor in types.items()}
+        known = self._recording.known
+        type_names = {id: actor_type.name for id, actor_type in types.items()}
+        fields = {
+            id: {EXISTS, *attrs.fields_dict(actor_type.cls)} for id, actor_type in types.items()
+        }
         # First record what a release has removed: all fields of an actor whose type is renamed or
         # gone, and otherwise the fields that its class no longer has.
-        for actor, (id, last) in [*known.items()]:
-            if names.get(actor[0]) != self._type_names[actor[0]]:
+        for actor, (actor_id, recorded) in [*known.items()]:
+            type_id, _ = actor
+            if type_names.get(type_id) != self._type_names[type_id]:
                 del known[actor]
-                self._remove(id, last, [*last], step)
-            elif removed := last.keys() - fields[actor[0]]:
-                self._remove(id, last, [*removed], step)
-        self._type_names = names
+                self._remove(actor_id, recorded, [*recorded], step)
+            elif removed := recorded.keys() - fields[type_id]:
+                self._remove(actor_id, recorded, [*removed], step)
+        self._type_names = type_names
         existing = ((id, key) for id in types for key in actors.get(id, ()))
         compared = [actor for actor in dict.fromkeys((*known, *existing)) if actor not in besides]
         # The index has only previews of a graph's fields, so a change inside one of its objects may
@@ -138,12 +147,18 @@ class FieldChanges:
         objects for the first time. Its value is msgpack's true.
         """
         instances, known = self.machine.state.actors, self._recording.known
-        for actor in actors if _native.count_owned() else ():
-            if actor not in known or (id := known[actor][0]) in self._graphs:
+        if not _native.count_owned():
+            return
+        for actor in actors:
+            if actor not in known:
                 continue
-            if _native.has_owner(instances[actor[0]].get(actor[1])):
-                self._graphs.add(id)
-                self.rows.changes += id, GRAPH, step, b"\xc3"
+            actor_id, _ = known[actor]
+            if actor_id in self._graphs:
+                continue
+            type_id, key = actor
+            if _native.has_owner(instances[type_id].get(key)):
+                self._graphs.add(actor_id)
+                self.rows.changes += actor_id, GRAPH, step, b"\xc3"
 
     def _remove(self, id: int, last: dict[str, bytes | None], names: list[str], step: int) -> None:
         """Record that these fields of an actor are gone."""
@@ -153,27 +168,31 @@ class FieldChanges:
                 self.rows.touches += step, id
 
     def _add_type(self, type_id: int) -> Described:
+        """Add an actor type's fields to the index, and choose how their values are encoded."""
         actor, described = self.machine.app.actor_types[type_id], None
         if not actor.is_keyless:
             names = tuple(attrs.fields_dict(actor.cls))
-            self.rows.fields += [part for name in names for part in (actor.name, name)]
-            is_direct = not (TaggedUnion.exists or RUNNING_ENTRY.sorts_sets)
-            encode = encode_64_bits if is_direct else fingerprint
-            if actor.graph_codec.is_always:
+            for name in names:
+                self.rows.fields += actor.name, name
+            # The plain encoder is enough unless unions or sets have to be marked.
+            needs_marks = TaggedUnion.exists or RUNNING_ENTRY.sorts_sets
+            encode = fingerprint if needs_marks else encode_64_bits
+            if actor.graph_codec.is_always:  # The type may hold undeclared objects.
                 encode = partial(_encode_field, ObjectTexts(Values(self.machine.app)))
             described = self.machine.state.actors[type_id].get, names, encode
         self._recording.types[type_id] = described
         return described
 
     def _add_actor(self, actor: Actor) -> Known:
-        actor_type, key = (
-            self.machine.app.actor_types[actor[0]],
-            self.machine.app.decode_key(*actor),
-        )
-        name = self._type_names[actor[0]], label_of(key)
-        id = self._ids.setdefault(name, len(self._ids) + 1)  # A rollback brings a name back.
+        """Give an actor its id and its row in the index."""
+        type_id, encoded_key = actor
+        actor_type = self.machine.app.actor_types[type_id]
+        key = self.machine.app.decode_key(type_id, encoded_key)
+        type_name, label = self._type_names[type_id], label_of(key)
+        # The actor may have an id already, if the rollback of a release has restored a type's name.
+        id = self._ids.setdefault((type_name, label), len(self._ids) + 1)
         self._recording.known[actor] = known = id, dict[str, bytes | None]()
-        self.rows.actors += id, *name, rank_of_key(key, name[1], actor_type.has_text_keys)
+        self.rows.actors += id, type_name, label, rank_of_key(key, label, actor_type.has_text_keys)
         return known
 
 

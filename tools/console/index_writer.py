@@ -114,7 +114,7 @@ def _insert_columns(
             selected.append("?")
         else:
             varying.append(column)
-            selected.append(f"column{len(varying)}")
+            selected.append(f"column{len(varying)}")  # SQLite's name for a column of `values`.
     # Interleave the columns, so that the values of one row follow each other.
     values: list[Any] = [None] * (len(varying) * len(varying[0]))
     for at, column in enumerate(varying):
@@ -134,6 +134,6 @@ def _insert(
     parameters for `constants`."""
     row, stride = f"({','.join('?' * width)})", width * ROWS_PER_INSERT
     for first in range(0, len(values), stride):
-        some = values[first : first + stride]
-        rows = ",".join([row] * (len(some) // width))
-        database.execute(statement.format(rows), [*constants, *some] if constants else some)
+        chunk = values[first : first + stride]
+        rows = ",".join([row] * (len(chunk) // width))
+        database.execute(statement.format(rows), [*constants, *chunk] if constants else chunk)

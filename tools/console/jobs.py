@@ -25,7 +25,7 @@ def record_batch(rows: Rows, machine: Machine, steps: list[Step], last_step: int
     for number, step in enumerate(steps, last_step - len(steps) + 1):
         rows.job_steps += step.job, number
     jobs = machine.state.jobs
-    for id, _ in machine.steps_taken:
+    for id, _ in machine.steps_taken:  # The jobs that this batch has advanced.
         if (job := jobs.find(id)) is None:
             continue
         progress = job.progress()

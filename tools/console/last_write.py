@@ -84,19 +84,21 @@ class LastWrite:
         # Kind 1: follow the path again if it may lead elsewhere now.
         may_differ = is_replaced or self._anchor is None or not self._holders.isdisjoint(writes)
         if may_differ:
-            old, was = self._value, self._text
+            old_value, old_text = self._value, self._text
             self._follow_path()  # This sets `_value` and `_text` to the new ones.
             # A value with an identity, such as a list, has changed if another object is in its
             # place, even an equal one. A number or a string has changed only if it differs. The
             # same goes for every value of a replaced actor, since all of its objects are new.
-            keeps_identity = not is_replaced and self._texts.values.has_identity(old)
-            if self._value is not old and (keeps_identity or not self._equals(old, was)):
-                self._change = {"position": position, "was": was, "text": self._text}
-        # Kind 2: compare the buffers with `content`, their copy from before the step. If this step
-        # has replaced the value, that says more, and is kept.
+            identity_counts = not is_replaced and self._texts.values.has_identity(old_value)
+            is_other_object = self._value is not old_value
+            if is_other_object and (identity_counts or not self._equals(old_value, old_text)):
+                self._change = {"position": position, "was": old_text, "text": self._text}
+        # Kind 2: compare the buffers with their copy from before the step. If this step has also
+        # replaced the value, keep that change, which has the old and the new text.
         if self._content or may_differ:
-            content, self._content = self._content, buffer_contents(self._value)
-            if content != self._content and self._change.get("position") != position:
+            old_content = self._content
+            self._content = buffer_contents(self._value)
+            if old_content != self._content and self._change.get("position") != position:
                 self._change = {"position": position, "is_inside": True}
         writes.clear()
 
@@ -107,12 +109,13 @@ class LastWrite:
         self._note_writes_inside()
         return self._change
 
-    def _equals(self, old: Any, was: str | None) -> bool:
-        """Return whether the value equals its predecessor `old`, whose text was `was`. Equal texts
-        suffice, except for a tuple: its text shows only its first items, so the tuples are compared
-        too.
+    def _equals(self, old_value: Any, old_text: str | None) -> bool:
+        """Return whether the value equals its predecessor. Equal texts suffice, except for a tuple:
+        its text shows only its first items, so the tuples are compared too.
         """
-        return was == self._text and (type(old) is not tuple or old == self._value)
+        if old_text != self._text:
+            return False
+        return type(old_value) is not tuple or old_value == self._value
 
     def _follow_path(self) -> None:
         """Find the value that the path leads to now, and the objects on the way that hold it."""
@@ -149,9 +152,12 @@ class LastWrite:
         is later than the one found so far. Then forget the noted writes.
         """
         addresses = (address for part in self._own_parts() for address in self._addresses(part))
-        last = max(filter(None, map(self._written_at.get, addresses)), default=None)
-        if last is not None and last > self._change.get("position", (0, 0)):
-            self._change = {"position": last, "is_inside": True}
+        positions = (
+            self._written_at[address] for address in addresses if address in self._written_at
+        )
+        latest = max(positions, default=None)
+        if latest is not None and latest > self._change.get("position", (0, 0)):
+            self._change = {"position": latest, "is_inside": True}
         self._written_at.clear()
 
     def _own_parts(self) -> list[Any]:
@@ -165,14 +171,14 @@ class LastWrite:
         if not own or not self._written_at:
             return []
         graph_codec = self._app.actor_type(type(self._actor)).graph_codec
-        # `rest` is everything that the actor reaches without passing through the value.
-        rest, seen = graph_codec.census_without(self._actor, self._value), set(map(id, own))
+        reached_otherwise = graph_codec.census_without(self._actor, self._value)
+        seen = set(map(id, own))
         for holder in own:  # The loop appends to `own`, and so visits the parts of parts too.
             # A pair is a name, key or position with its value. It is searched as a whole, since a
             # key may be an object too.
             for pair in (*values.attributes(holder).items(), *labeled(values.items(holder))):
                 for part in values.held_by(pair):
-                    if id(part) not in seen and not rest.has(part):
+                    if id(part) not in seen and not reached_otherwise.has(part):
                         seen.add(id(part))
                         own.append(part)
         return own

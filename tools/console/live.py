@@ -100,8 +100,12 @@ class Live:
                 self._recent.clear()
 
     def report(self) -> Row:
-        """Report the rates since the last call. Without traffic, the times cover the replica's
-        whole run."""
+        """Return the data of the live tab.
+
+        The use of the CPU covers the time since the last call. The tables cover the `recent`
+        window, which reaches back over the last samples. If that had no traffic, the times cover
+        the replica's whole run instead, which a window from one reading to itself stands for.
+        """
         with self._lock:
             window = self._window()
             now, status = window.after, window.after.status
@@ -180,6 +184,7 @@ class Live:
 def _has_traffic(window: Window) -> bool:
     """Return whether the window had any requests. A server may be busy with requests that reach no
     handler, such as requests for files."""
+    # The logic process's time is divided into handlers and its own other "activities".
     has_calls = any(not row.is_activity for row in measure_logic(window))
     answers = (window.histogram(name, REQUEST_NS).count for name in window.after.servers)
     return has_calls or any(answers)
@@ -216,10 +221,13 @@ def _server(window: Window, name: str) -> Row:
 
 
 def _hop(window: Window, hop: Hop) -> Row:
+    """Describe one stage of a command's path: how long it waits there, and how long the work
+    takes."""
     row: Row = {"name": hop.name, "process": hop.process}
-    for part, name in ("wait", hop.wait_histogram), ("work", hop.service_histogram):
+    for phase, name in ("wait", hop.wait_histogram), ("work", hop.service_histogram):
         histogram = window.histogram(hop.process, name)
-        row |= {f"{part}_{at}_ns": getattr(histogram, at) for at in ("p50", "p99", "max")}
+        for statistic in "p50", "p99", "max":
+            row[f"{phase}_{statistic}_ns"] = getattr(histogram, statistic)
     return row
 
 

@@ -14,7 +14,11 @@ instead (actors/simulation/saved_actors.py).
 A *node* is an object or a container in the actor's `Graph` (objects/graph.py), and its *referrers*
 are the references that lead to it. A node gets a variable if it is an object or may be shared. Any
 other container is written as a literal where it is used. A *stand-in* is an object that leftfold
-stores in place of a library's, and whose `__class__` is the library's class.
+stores in place of a library's, and whose `__class__` is the library's class. A value's *parts*
+are its attributes and items, and it has an *identity* if it can change (objects/values.py).
+
+Before the step, the caller asks for either `construction`, the statements, or `saved`, the block of
+text. After the step, it asks for `assertions`, or for `all_assertions` if the actor is new.
 """
 
 import re
@@ -87,6 +91,7 @@ class ObjectSource:
         return text
 
     def _holds_secret(self, node: Node) -> bool:
+        """Return whether a node has a secret, directly or in a tuple or a frozen record."""
         values, seen = self._graph.values, set[int]()
         parts = [*node.attributes.values(), *chain.from_iterable(labeled(node.items))]
         for part in parts:  # It grows by the parts of tuples and frozen records.
@@ -104,23 +109,26 @@ class ObjectSource:
         """Return the statements that build the objects, and the expression for the actor."""
         if len(self._graph.nodes) > NODES_MAX:
             raise Unwritable(TOO_LARGE)
-        values, (root, *nodes) = self._graph.values, self._graph.nodes.values()
+        values = self._graph.values
+        root, *nodes = self._graph.nodes.values()  # The first node is the actor's.
         if root.referrers:
             raise Unwritable("A test cannot be written for objects that refer to their actor.")
+        # First create each node that needs a variable, empty, so that any other can refer to it.
         lines: list[str] = []
         for node in nodes:
             if values.is_object(node.value) or len(node.referrers) > 1 or self._is_in_tuple(node):
                 self._names[node] = self._new_variable(node)
                 lines.append(f"{self._names[node]} = {self._empty(node)}")
-        # A key has to be complete before it is hashed, so the places with such keys are filled last.
-        for is_late in False, True:
+        # Then fill them. A key has to be complete before it is hashed, so that takes two passes.
+        for is_second_pass in False, True:
             for node in self._names:
-                lines += self._filling(node, is_late)
+                lines += self._filling(node, is_second_pass)
         cls = type(self.actor)
         arguments = ", ".join(
-            f"{getattr(each, 'alias', each.name)}={self._expression(root.attributes[each.name])}"
-            for each in fields_of(cls)
-            if each.init
+            f"{getattr(attribute, 'alias', attribute.name)}="
+            f"{self._expression(root.attributes[attribute.name])}"
+            for attribute in fields_of(cls)
+            if attribute.init
         )
         return lines, f"{self._class(cls)}({arguments})"
 
@@ -128,9 +136,14 @@ class ObjectSource:
         """Return whether a tuple or the like holds this node. The graph counts one reference for a
         tuple, even if that holds the node twice, so the node may be shared and needs a variable.
         """
-        return any(holder.get(*place) is not node.value for holder, *place in node.referrers)
+        # If what the holder has there is not the node's value, it is a tuple around that value.
+        return any(
+            holder.get(is_attribute, label) is not node.value
+            for holder, is_attribute, label in node.referrers
+        )
 
     def _new_variable(self, node: Node) -> str:
+        """Make up an unused name from the node's class and number, such as `order_book_1`."""
         words = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", node.value.__class__.__name__).lower()
         name = f"{words}_{abs(node.number)}"
         while name in self.variables:
@@ -139,15 +152,17 @@ class ObjectSource:
         return name
 
     def _empty(self, node: Node) -> str:
+        """Return the expression for an empty container, or for an object without attributes. An
+        object with items is an instance of a subclass of dict."""
         if not self._graph.values.is_object(node.value):
             return self._container(node.value, [])
         base = "dict" if node.items is not None else "object"
         return f"{base}.__new__({self._class(self._stored_class(node.value))})"
 
-    def _filling(self, node: Node, is_late: bool) -> Iterator[str]:
+    def _filling(self, node: Node, is_second_pass: bool) -> Iterator[str]:
         """Yield the statements that fill an empty object or container, in one of two passes.
 
-        The first pass sets the attributes whose values hash no object. The second pass, `is_late`,
+        The first pass sets the attributes whose values hash no object. The second pass
         sets the other attributes and adds the items. By then, the first pass has set the attributes
         from which the hashes of the keys are computed.
         """
@@ -156,16 +171,17 @@ class ObjectSource:
             slots = kinds.slot_owners(self._stored_class(value))
             keywords: list[str] = []
             for attribute, part in self._graph.values.all_attributes(value).items():
-                if self._has_object_keys(part) != is_late:
+                needs_second_pass = self._has_object_keys(part)
+                if needs_second_pass != is_second_pass:
                     continue
-                is_word = attribute.isidentifier() and not iskeyword(attribute)
-                if is_word and attribute not in slots:
+                can_be_keyword_argument = attribute.isidentifier() and not iskeyword(attribute)
+                if can_be_keyword_argument and attribute not in slots:
                     keywords.append(f"{attribute}={self._expression(part)}")
                 else:
                     yield f"object.__setattr__({name}, {attribute!r}, {self._expression(part)})"
             if keywords:
                 yield f"vars({name}).update({', '.join(keywords)})"
-        if node.items and is_late:
+        if node.items and is_second_pass:
             items = self._items_text(value, [*labeled(node.items)])
             if isinstance(node.items, list):
                 yield f"{name}.extend({items})"
@@ -181,12 +197,14 @@ class ObjectSource:
         values = self._graph.values
         if not values.has_parts(value) or self._graph.nodes.get(id(value)) in self._names:
             return False
-        return any(
-            any(True for _ in values.held_by(key)) or self._has_object_keys(item)
-            for key, item in labeled(values.items(value))
-        )
+        for key, item in labeled(values.items(value)):
+            key_holds_object = any(True for _ in values.held_by(key))
+            if key_holds_object or self._has_object_keys(item):
+                return True
+        return False
 
     def _expression(self, value: Any) -> str:
+        """Return the source for a value: its variable if it has one, and otherwise a literal."""
         values, node = self._graph.values, self._graph.nodes.get(id(value))
         if node in self._names:
             return self._names[node]
@@ -200,15 +218,18 @@ class ObjectSource:
         return self._container(value, [*labeled(items)])
 
     def _constant(self, value: object) -> str:
-        """Return the expression for what is stored by its name, or "" for any other value."""
+        """Return the expression for what is stored by its name, such as a module's function or
+        constant, or "" for any other value. Enums and classes are left to `source.of`."""
         try:
             name = "" if isinstance(value, Enum | type) else self.app.shapes.names.name_of(value)
         except TypeError:
             return ""
-        if "<" in name:
+        if "<" in name:  # As in "<lambda>" and "<locals>".
             raise Unwritable("A test cannot be written for a stored lambda or inner function.")
+        if not name:
+            return ""
         module, _, path = name.partition(":")
-        return name and f"{self.source.module(module)}.{path}"
+        return f"{self.source.module(module)}.{path}"
 
     def _container(self, value: Any, items: list[tuple[Any, Any]]) -> str:
         """Return the expression for a container of the same kind as `value`, with these (key, item)
@@ -227,6 +248,7 @@ class ObjectSource:
         return f"{self._class(value.__class__)}({text})"
 
     def _items_text(self, value: object, items: list[tuple[Any, Any]]) -> str:
+        """Write the items as a list, or as a dict if `value` is a mapping."""
         if is_set(value) or isinstance(value, list | tuple | deque):
             return f"[{', '.join(self._expression(item) for _, item in items)}]"
         pairs = (f"{self._expression(key)}: {self._expression(item)}" for key, item in items)
@@ -246,17 +268,17 @@ class ObjectSource:
         """Return the assertions on what has changed since `construction`."""
         changes = self._graph.update(None).changes
         return _first_assertions(
-            partial(self._of_change, each, actor_expression) for each in changes
+            partial(self._assertions_for_change, change, actor_expression) for change in changes
         )
 
     def all_assertions(self, actor_expression: str) -> list[str]:
         """Return the assertions on an actor that the step has created."""
         return _first_assertions(
-            partial(self._asserting, f"{actor_expression}.{name}", value)
+            partial(self._assertions_for_value, f"{actor_expression}.{name}", value)
             for name, value in self._graph.root.attributes.items()
         )
 
-    def _of_change(self, change: Change, actor_expression: str) -> list[str]:
+    def _assertions_for_change(self, change: Change, actor_expression: str) -> list[str]:
         """Return the assertions on one changed attribute or item. Return none if the test cannot
         reach it from the actor.
         """
@@ -267,13 +289,18 @@ class ObjectSource:
         if is_attribute and new is ABSENT:
             return [f"assert not hasattr({holder}, {key!r})"]
         if is_attribute:
-            return self._asserting(f"{holder}.{key}", new)
-        # In these cases, assert on the whole container and not on the one item.
-        if isinstance(node.items, list) or is_set(node.value) or not self._is_plain(key):
-            return self._asserting(holder, node.value)
+            return self._assertions_for_value(f"{holder}.{key}", new)
+        # Assert on the whole container if the item cannot be picked out well: a list's items shift,
+        # a set has no subscripts, and some keys have no literal.
+        if (
+            isinstance(node.items, list)
+            or is_set(node.value)
+            or not self._is_comparable_literal(key)
+        ):
+            return self._assertions_for_value(holder, node.value)
         if new is ABSENT:
             return [f"assert {self.source.of(key)} not in {holder}"]
-        return self._asserting(f"{holder}[{self.source.of(key)}]", new)
+        return self._assertions_for_value(f"{holder}[{self.source.of(key)}]", new)
 
     def _path(self, node: Node, expression: str) -> str | None:
         """Return an expression that leads from the actor to a node, or None if the way passes
@@ -281,18 +308,20 @@ class ObjectSource:
         """
         for holder, is_attribute, key in self._graph.path_to(node):
             is_direct = id(holder.get(is_attribute, key)) in self._graph.nodes
-            if not is_direct or is_set(holder.value) or not self._is_plain(key):
+            if not is_direct or is_set(holder.value) or not self._is_comparable_literal(key):
                 return None
             expression += f".{key}" if is_attribute else f"[{self.source.of(key)}]"
         return expression
 
-    def _asserting(self, expression: str, value: Any, *, is_inner: bool = False) -> list[str]:
-        """Return assertions that an expression has this value. A plain value is compared whole.
-        Otherwise they check a container's length, or an object's class and, one level deep, its
-        attributes.
+    def _assertions_for_value(
+        self, expression: str, value: Any, *, is_inner: bool = False
+    ) -> list[str]:
+        """Return assertions that an expression has this value. If a short literal equals the
+        value, it is compared whole. Otherwise they check a container's length, or an object's class
+        and its attributes. `is_inner` marks such an attribute, whose own attributes are left out.
         """
         values = self._graph.values
-        if self._is_plain(value):
+        if self._is_comparable_literal(value):
             return [self.source.assertion(expression, value)]
         if not values.has_parts(value):
             return [f"assert {expression} is {self._expression(value)}"]
@@ -304,15 +333,16 @@ class ObjectSource:
         if is_inner or self._is_stand_in(value):
             return lines
         for name, part in values.attributes(value).items():
-            lines += self._asserting(f"{expression}.{name}", part, is_inner=True)
+            lines += self._assertions_for_value(f"{expression}.{name}", part, is_inner=True)
         return lines
 
     def _is_stand_in(self, value: object) -> bool:
         """Return whether an object stands in for a library's, so that its attributes are private."""
         return self._graph.values.is_object(value) and type(value) is not value.__class__
 
-    def _is_plain(self, value: Any, depth: int = 0) -> bool:
-        """Return whether `==` with a short literal compares a value."""
+    def _is_comparable_literal(self, value: Any, depth: int = 0) -> bool:
+        """Return whether a test can check a value by comparing it with a short literal. That
+        excludes objects, methods, named constants, and large or deep containers."""
         values = self._graph.values
         if not values.has_parts(value):
             return not self._constant(value)
@@ -322,7 +352,11 @@ class ObjectSource:
         return (
             depth < ASSERTED_DEPTH_MAX
             and len(items) <= ASSERTED_ITEMS_MAX
-            and all(self._is_plain(part, depth + 1) for pair in labeled(items) for part in pair)
+            and all(
+                self._is_comparable_literal(part, depth + 1)
+                for pair in labeled(items)
+                for part in pair
+            )
         )
 
 

@@ -27,7 +27,7 @@ from ..objects.cells import TYPED_CLASSES
 from ..objects.graph import Node
 from ..objects.references import Link, References
 from ..objects.values import ABSENT, Values, is_container, is_set
-from . import values as plain
+from . import values as plain_values
 
 ANCHOR = "\0"
 """The separator between a label in a path and the serial of the object that the label led to. With
@@ -43,7 +43,8 @@ def _is_mapping(value: object) -> bool:
 
 @define(eq=False)
 class Numbers:
-    """The numbers in parentheses, which an object keeps on both sides of a step."""
+    """The numbers in parentheses, which an object keeps on both sides of a step. An object's *rank*
+    is its position among all of the actor's objects (objects/references.py)."""
 
     before: References
     _added: dict[int, int] = field(factory=dict[int, int], init=False)
@@ -65,7 +66,8 @@ class ObjectTexts:
     numbers: Numbers | None = None
     """Without `references` and `numbers`, only objects with a serial get a number."""
     former: dict[int, Node] = field(factory=dict[int, Node], init=False)
-    """The copies whose parts are shown instead of the present ones, by the `id` of their objects."""
+    """Copies of objects from before a step, by the `id` of the objects. If an object has a copy
+    here, its texts show the copy's parts, and so its former state."""
     has_met_large: bool = field(default=False, init=False)
     """Whether a text has left out most of a container."""
 
@@ -80,7 +82,7 @@ class ObjectTexts:
             yield from ((True, name, part) for name, part in attributes.items())
         if is_set(value):
             members: list[Any] = [*(items or ())]
-            if {*map(type, members)} in ({str}, {int}):
+            if {*map(type, members)} in ({str}, {int}):  # All are strings, or all integers.
                 members.sort()
             yield from ((False, member, member) for member in members)
         elif isinstance(items, Mapping):
@@ -100,13 +102,18 @@ class ObjectTexts:
     def label(self, holder: object, is_attribute: bool, key: object) -> str:
         """Return the label of a part. No two parts of one value have the same label."""
         if type(key) is str:
-            is_plain = is_attribute or not (ANCHOR in key or key.startswith('"'))
-            return key if is_plain else json.dumps(key, ensure_ascii=False)
+            # Quote a key that could be mistaken for an anchored label, or for a quoted key.
+            needs_quotes = not is_attribute and (ANCHOR in key or key.startswith('"'))
+            return json.dumps(key, ensure_ascii=False) if needs_quotes else key
         # A scalar key, or a tuple or record that refers to no object, is labelled by its value. Any
         # other key gets its short text, such as `Order #3`.
         is_data = self.values.has_parts(key) and not any(True for _ in self.values.held_by(key))
         is_data = is_data and type(key) is not MethodType
-        label = plain.label_of(key) if is_data or type(key) in TYPED_CLASSES else self.text(key, 1)
+        label = (
+            plain_values.label_of(key)
+            if is_data or type(key) in TYPED_CLASSES
+            else self.text(key, 1)
+        )
         # One dict may have both the keys 1 and "1". The key that is no string then gets its type.
         is_ambiguous = isinstance(holder, dict | set | frozenset) and label in holder
         return f"{label} ({type(key).__name__})" if is_ambiguous else label
@@ -119,12 +126,14 @@ class ObjectTexts:
         ]
 
     def anchored(self, label: str, value: object) -> str:
-        """Return the step of a path that leads to this object at every position of the log."""
+        """Append the value's serial to its label, if it has a serial. A path with that label then
+        leads to this object at every position of the log."""
         serial = self._serial(value)
         return f"{label}{ANCHOR}{serial}" if serial else label
 
     def child(self, value: Any, label: str) -> Any:
         """Return the part with this label, or ABSENT."""
+        # Look up a string or an integer key directly, before searching through all parts.
         if _is_mapping(value) and not self.values.is_object(value):
             keys: list[object] = [label]
             with suppress(ValueError):
@@ -144,21 +153,23 @@ class ObjectTexts:
         name = value.__class__.__name__
         if serial := self._serial(value):
             return f"{name} #{serial}"
-        count = self.references.count_of(value) if self.references else 0
+        reference_count = self.references.count_of(value) if self.references else 0
         is_object = self.values.is_object(value)
-        if self.numbers and count > (0 if is_object else 1) and (number := self.numbers.of(value)):
+        # Any object that the actor reaches gets a number, but a container only if it is shared.
+        needs_number = reference_count > 0 if is_object else reference_count > 1
+        if self.numbers and needs_number and (number := self.numbers.of(value)):
             return f"{name} ({number})"
         return name if is_object and value.__class__ not in (tuple, frozenset) else ""
 
     def text(self, value: Any, depth: int = 0) -> str:
         """Return a short form of a value. Inside another value, a numbered object is only named."""
         if type(value) is datetime:
-            return str(plain.text_of(text_with_zone(value)))
+            return str(plain_values.text_of(text_with_zone(value)))
         if type(value) in TYPED_CLASSES:
-            return str(plain.text_of(value, depth))
+            return str(plain_values.text_of(value, depth))
         if not self.values.has_parts(value):
             name = self.values.name_of(value)
-            return plain.visible(
+            return plain_values.visible(
                 f"{type(value).__name__}.{name}" if isinstance(value, Enum) else name
             )
         if type(value) is MethodType:
@@ -174,20 +185,26 @@ class ObjectTexts:
         return None if value is ABSENT else self.text(value)
 
     def _parts_text(self, value: Any, depth: int) -> str:
-        has_identity = self.values.has_identity(value)
-        count = plain.PREVIEW_ITEMS if depth < plain.PREVIEW_DEPTH + (not has_identity) else 0
+        """Return the first few parts of a value in brackets, or none of them if it is too deep."""
+        depth_max = plain_values.PREVIEW_DEPTH
+        if not self.values.has_identity(value):  # A tuple or a record is shown one level deeper.
+            depth_max += 1
+        count = plain_values.PREVIEW_ITEMS if depth < depth_max else 0
+        # Take one more than is shown, to learn whether any is left out.
         first = [*islice(self.parts(value), count + 1)]
         is_named = _is_mapping(value) or any(is_attribute for is_attribute, _, _ in first)
-        texts = [
-            f"{plain.visible(self.label(value, is_attribute, key))}: " * is_named
-            + self.text(part, depth + 1)
-            for is_attribute, key, part in first[:count]
-        ]
+        texts: list[str] = []
+        for is_attribute, key, part in first[:count]:
+            label = plain_values.visible(self.label(value, is_attribute, key))
+            text = self.text(part, depth + 1)
+            texts.append(f"{label}: {text}" if is_named else text)
         if len(first) > count:
             texts.append("…")
-            self.has_met_large |= is_container(value) and len(value) > plain.ROWS_MAX
+            self.has_met_large |= is_container(value) and len(value) > plain_values.ROWS_MAX
         return ("{%s}" if is_named else "[%s]") % ", ".join(texts)
 
     def _serial(self, value: object) -> int:
+        """Return a value's serial, or 0. An actor has none: for an actor, `serial_of` returns the
+        next serial to be given out."""
         is_numbered = self.values.has_identity(value) and "__actor__" not in vars(value.__class__)
         return _native.serial_of(value) if is_numbered else 0

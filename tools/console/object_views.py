@@ -10,6 +10,10 @@ The page's request is answered in this order: create an `ObjectView` and take it
 the step, replay the step, call `finish` to find the changes (step_changes.py), and then `describe`
 the value. A *trail* is the list of values along a path, from the actor to the value shown.
 
+A value's *parts* are its attributes and items, and a *label* is the text of a part's name, key or
+position. The *holders* of a value are the objects and containers that refer to it. A `Change` has a
+part's old and new value, and its `place`: (the holder's node, whether it is an attribute, its key).
+
 Apart from a walk in C on each side of the step (objects/references.py), the work depends only on
 what the step has written and on what is shown.
 """
@@ -50,7 +54,8 @@ class ObjectView:
     """One actor on both sides of a step. Create it before the step, and call `finish` after it."""
 
     def __init__(self, app: App, actor: object, written: Written) -> None:
-        """`actor` is None if it does not exist. `written` comes from a rehearsal of the step."""
+        """`actor` is None if it does not exist. `written` says which objects the step will write,
+        as a trial run in a fork has found, or is None if the step may replace any object."""
         self.actor, self._written = actor, written
         self.texts = _texts_of(app, actor)
         self.changes: list[Change] = []
@@ -58,23 +63,27 @@ class ObjectView:
         """Makes the texts of values as they were before the step. `texts` shows them as they are."""
         references = self.texts.references
         self._comparison = references and Comparison(references, written)
+        """Has copies of what the step will write. It is None if the actor does not exist yet."""
 
     def finish(self, app: App, actor: object) -> None:
-        """Move on to the state after the step."""
-        former, comparison = self._former_texts, self._comparison
-        if comparison is None or self._written is None:
+        """Move on to the state after the step, and find the step's changes."""
+        former_texts, comparison = self._former_texts, self._comparison
+        if comparison is None or self._written is None:  # The actor may be a new instance.
             self.texts = _texts_of(app, actor)
         else:
-            # Without a write, all references are as they were.
-            after = References(app, former.values, actor) if self._written else former.references
-            self.texts = ObjectTexts(former.values, after, former.numbers)
-        if comparison is None:
+            if self._written:
+                references = References(app, former_texts.values, actor)
+            else:  # Without a write, all references are as they were.
+                references = former_texts.references
+            self.texts = ObjectTexts(former_texts.values, references, former_texts.numbers)
+        if comparison is None:  # The actor did not exist before the step.
             self.changes = [] if actor is None else creation(self.texts.values, actor)
-        elif self.texts.references is None:
+        elif self.texts.references is None:  # The step has deleted it.
             self.changes = deletion(comparison.former[id(self.actor)])
         else:
             self.changes = comparison.changes(self.texts.references)
-        former.former = comparison.former if comparison else {}
+        # The objects have changed in place, so the former texts have to be made from the copies.
+        former_texts.former = comparison.former if comparison else {}
         self.actor = actor
 
     def change_rows(self, count: int) -> list[Row]:
@@ -95,12 +104,16 @@ class ObjectView:
         texts, value = self.texts, self._trail(path)[-1]
         if value is ABSENT:
             return {}
-        parts = ((texts.label(value, *place), part) for *place, part in texts.parts(value))
+        parts = (
+            (texts.label(value, is_attribute, key), part)
+            for is_attribute, key, part in texts.parts(value)
+        )
         # In a large value, the part with exactly this label comes first, since the other matches
         # might fill the list before it.
         exact = texts.child(value, search) if search and texts.size(value) > ROWS_MAX else ABSENT
         listed = {} if exact is ABSENT else {search: exact}
-        listed |= islice((part for part in parts if search in part[0]), ROWS_MAX - len(listed))
+        matches = ((label, part) for label, part in parts if search in label)
+        listed |= islice(matches, ROWS_MAX - len(listed))
         return {
             label: {
                 "label": label,
@@ -119,30 +132,41 @@ class ObjectView:
         if value is ABSENT or references is None:
             return {"exists": False, "rows": [], "size": 0}
         after, affected = self.listing(path, search), self._affected(references, trail)
-        own = [change for change in self.changes if change.place[0].value is value]
-        changed = {texts.label(value, *each.place[1:]) for each in own if each.new is not ABSENT}
+        own_changes = [change for change in self.changes if change.place[0].value is value]
+        assigned_labels = {
+            texts.label(value, is_attribute, key)
+            for (_, is_attribute, key), _, new in own_changes
+            if new is not ABSENT
+        }
         rows: list[Row] = []
         # First the parts that exist now. A part is marked if the step has set it, or has changed
         # something inside it. Its former text is left out in a list, where the same position may
         # have held another item.
         for label, row in after.items():
-            is_new = label in changed and label not in before
-            is_affected = any(
-                id(held) in affected for held in texts.values.held_by(row.pop("value"))
-            )
+            is_new = label in assigned_labels and label not in before
+            part = row.pop("value")  # The page does not get the object itself.
+            has_change_inside = any(id(held) in affected for held in texts.values.held_by(part))
             was = before[label]["text"] if label in before else None
-            is_shifted = issubclass(type(value), list | deque)
-            is_changed = label in changed or is_affected
-            shown_was = None if is_new or is_shifted or was == row["text"] else was
-            rows.append(row | {"changed": is_changed} | ({"was": shown_was} if is_changed else {}))
+            may_have_shifted = issubclass(type(value), list | deque)
+            if is_new or may_have_shifted or was == row["text"]:
+                was = None
+            if label in assigned_labels or has_change_inside:
+                rows.append(row | {"changed": True, "was": was})
+            else:
+                rows.append(row | {"changed": False})
         # Then the parts that the step has removed.
-        for (_, *place), old, new in own[:ROWS_MAX]:
-            if new is ABSENT and search in (label := texts.label(value, *place)):
+        for (_, is_attribute, key), old, new in own_changes[:ROWS_MAX]:
+            if new is not ABSENT:
+                continue
+            label = texts.label(value, is_attribute, key)
+            if search in label:
                 was = self._former_texts.text(old)
                 rows.append({"label": label, "text": None, "size": 0, "changed": True, "was": was})
         return {"rows": rows, "size": texts.size(value)} | self._referrers(references, value)
 
     def _referrers(self, references: References, value: object) -> Row:
+        """Describe the paths by which the actor refers to a value. Return {} for the actor itself,
+        whose rank is 0, and for a value without a rank or a title, such as an unshared list."""
         if not references.rank_of(value) or not (title := self.texts.title(value)):
             return {}
         # Take one more than is shown, to learn whether the list is complete.
@@ -156,7 +180,9 @@ class ObjectView:
         return {"title": title, "referrers": paths, "referrers_count": count}
 
     def _trail(self, path: list[str]) -> list[Any]:
-        references, (serial, labels) = self.texts.references, split_at_anchor(path)
+        """Return the values from the actor to the path's last anchor, and then along its labels."""
+        references = self.texts.references
+        serial, labels = split_at_anchor(path)
         if references is None:
             return [ABSENT]
         start = with_serial(references.objects, serial) if serial else self.actor
@@ -173,15 +199,15 @@ class ObjectView:
         other object, it is passed only to the holder that is nearest to the actor. The values on
         the `trail` are left out.
         """
-        passed = set(map(id, trail))
+        on_trail = set(map(id, trail))
         changed = {id(change.place[0].value): change.place[0].value for change in self.changes}
-        waiting = [value for address, value in changed.items() if address not in passed]
+        waiting = [value for address, value in changed.items() if address not in on_trail]
         affected = set(map(id, waiting))
-        for value in waiting:  # It grows.
-            is_near = id(value) in changed or not self.texts.values.is_object(value)
+        for value in waiting:  # The loop appends to `waiting`, and so visits holders of holders.
+            marks_all_holders = id(value) in changed or not self.texts.values.is_object(value)
             holders = references.holders_of(value)
-            for holder in holders if is_near else holders[:1]:
-                if id(holder) not in affected and id(holder) not in passed:
+            for holder in holders if marks_all_holders else holders[:1]:
+                if id(holder) not in affected and id(holder) not in on_trail:
                     affected.add(id(holder))
                     waiting.append(holder)
         return affected

@@ -22,6 +22,7 @@ MISSING, NUMBER, TEXT, CONTAINER, LARGE = range(5)
 TOO_LARGE: SortKey = LARGE, 0
 """The sort key of a field that is too large for the index."""
 KNOWN_MAX = 1_024
+"""How many distinct values of a column have their sort keys cached."""
 EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -44,7 +45,7 @@ def sort_key(value: object) -> SortKey:
     # A datetime without a zone arrives as ISO text instead, which sorts in the order of time.
     if isinstance(value, datetime):
         return NUMBER, (value - EPOCH) // timedelta.resolution
-    if isinstance(value, str) and value.startswith(("P", "-P")):
+    if isinstance(value, str) and value.startswith(("P", "-P")):  # A duration in ISO 8601.
         with suppress(msgspec.ValidationError):
             return NUMBER, msgspec.convert(value, timedelta) // timedelta.resolution
     if isinstance(value, (str, float)):
@@ -68,14 +69,18 @@ def by_value(
     known: dict[bytes | int | None, SortKey] = {}
 
     def key_of(row: tuple[int, bytes | int | None]) -> SortKey:
-        if (key := known.get(body := row[1])) is None:
+        _, body = row
+        key = known.get(body)
+        if key is None:
             key = sort_key(decoded(body)) if isinstance(body, bytes) else TOO_LARGE
             if len(known) < KNOWN_MAX:
                 known[body] = key
         return key
 
     existing = (row for row in column if row[1] is not None)
-    return [id for id, _ in (nlargest if descending else nsmallest)(count, existing, key_of)]
+    if descending:
+        return [id for id, _ in nlargest(count, existing, key_of)]
+    return [id for id, _ in nsmallest(count, existing, key_of)]
 
 
 def rank_of_key(key: object, label: str, may_be_tuple: bool) -> int | float | str | bytearray:

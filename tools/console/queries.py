@@ -18,7 +18,13 @@ of its last row up to the step. A value, often called `body` here, has three for
 Three pseudo-fields are stored in the same way. EXISTS is not empty while the actor exists, TOUCHED
 marks a step that reached the actor without changing a field, and GRAPH marks a graph.
 
-A *grid* is the page's table of actors. A *visit* is the step that a job takes for one actor.
+A *grid* is the page's table of actors. A *visit* is the step that a job takes for one actor. A step
+*touches* each actor that it may have changed. The parameter `actor` is the name of an actor type,
+but the column `actor` of `changes` and `touches` is the `id` of one actor.
+
+The public methods find steps (`locate`, `neighbor`), show actors (`actors`, `actor`, `change`),
+list steps (`steps`, `visits`), and examine one step (`explain`, `pytest`). After them come the
+sorting of grids, the requests to checkpoints, and the small readers of the index.
 """
 
 import json
@@ -48,6 +54,7 @@ LARGE = "(large)"
 STEP_COLUMNS = """
     step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome, via, result
 """
+# SQL that leaves out the requests of leftfold's own programs.
 OF_THE_APP = "kind != 'internal'"
 # SQL that is true if the actor `listed` exists after step :at.
 IS_ALIVE = """length((select value from changes where actor = listed.id and field = :exists
@@ -100,7 +107,8 @@ class Queries:
         if time_ms is not None:
             return {"step": self._step_at("time_ns", ((time_ms + 1) * NS_PER_MS - 1,))}
         index, ordinal = parse_position(position)
-        wanted = index, 1 << 32 if ordinal is None else ordinal
+        # A position without an ordinal means the entry's last step, so use one above all others.
+        wanted = index, (1 << 32 if ordinal is None else ordinal)
         return {"step": self._step_at("entry, ordinal", wanted)}
 
     def neighbor(self, step: int, forward: bool, internal: bool = False) -> Row:
@@ -113,7 +121,9 @@ class Queries:
             self._last_step(),
             internal,
         )
-        return {"step": steps[0] if steps else self._last_step() if forward else 0}
+        if steps:
+            return {"step": steps[0]}
+        return {"step": self._last_step() if forward else 0}
 
     def counts(self, at: int) -> Row:
         """How many actors of each type exist after a step."""
@@ -134,16 +144,18 @@ class Queries:
     ) -> Row:
         """The actors that exist after a step, by key or by the field `order`, with a preview of
         their state. For one type, each row also has a cell for each of `fields`."""
-        grid, wanted = Grid(actor, search, order, descending), max(0, skip + PAGE_ROWS + 1)
+        grid = Grid(actor, search, order, descending)
+        # Read one actor beyond the page, to learn whether there are more.
+        start, end = max(0, skip), max(0, skip + PAGE_ROWS + 1)
         if order:
-            ids = self._sorted(grid, min(at, self._last_step()), wanted)[max(0, skip) : wanted]
-            one = "select id, actor, key from actors where id = ?"
-            first = [self.database.execute(one, (id,)).fetchone() for id in ids]
+            ids = self._sorted(grid, min(at, self._last_step()), end)[start:end]
+            by_id = "select id, actor, key from actors where id = ?"
+            found = [self.database.execute(by_id, (id,)).fetchone() for id in ids]
         else:
             matches = self._listed(grid, at, "id, actor, key", f"where {IS_ALIVE}")
-            first = [*islice(matches, max(0, skip), wanted)]
-        page = [(name, key, self._texts(id, name, at)) for id, name, key in first[:PAGE_ROWS]]
-        # The index also knows the fields of other builds.
+            found = [*islice(matches, start, end)]
+        page = [(name, key, self._texts(id, name, at)) for id, name, key in found[:PAGE_ROWS]]
+        # The index also knows the fields of other builds, so show only those that a row has.
         present = {label for _, _, texts in page for label in texts}
         names = [label for label in self._field_names(actor) if label in present]
         rows: list[Row] = []
@@ -151,29 +163,30 @@ class Queries:
             preview = ", ".join(f"{label}={text}" for label, text in texts.items())
             cells = {"cells": [*map(texts.get, names)]} if actor else {}
             rows.append({"actor": name, "key": key, "text": preview} | cells)
-        return {"rows": rows, "more": len(first) > PAGE_ROWS, "fields": names}
+        return {"rows": rows, "more": len(found) > PAGE_ROWS, "fields": names}
 
     def actor(self, at: int, actor: str, key: str, path: list[str], search: str = "") -> Row:
         """A value of an actor after a step. What the actor's latest step changed is marked."""
         id = self._id(actor, key)
         touch = self._last_touch(id, actor, at)
-        if not self._field(id, EXISTS, at)[1]:
+        _, exists = self._field(id, EXISTS, at)
+        if not exists:
             return {"exists": False, "rows": [], "size": 0, "step": None}
-        old, new = (self._fields(id, actor, step) for step in (max(0, touch - 1), touch))
+        old = self._fields(id, actor, max(0, touch - 1))
+        new = self._fields(id, actor, touch)
         view: Row = {"exists": True, "step": self._step(touch) if touch else None}
         request = {"actor": [actor, key], "path": path, "find": search}
         if self._is_graph(id):
             return view | self._ask(touch, {"ask": "view_objects"} | request)
-        # None is a field that is too large for the index.
-        if any(None in (old.get(name, b""), new.get(name, b"")) for name in path[:1] or old | new):
+        # The view shows the path's first field, or all fields if the path is empty. If one of them
+        # is too large for the index, and so None, a checkpoint has to supply the view.
+        shown_fields = path[:1] or old | new
+        if any(None in (old.get(name, b""), new.get(name, b"")) for name in shown_fields):
             return view | self._ask(touch, {"ask": "view"} | request)
-        before, after = (
-            values.value_at(
-                {name: values.decoded(body) for name, body in fields.items() if body}, path
-            )
-            for fields in (old, new)
-        )
-        # No app is imported here, so `fingerprint` would not look for sets.
+        before = values.value_at(_decoded_fields(old), path)
+        after = values.value_at(_decoded_fields(new), path)
+        # `fingerprint` marks sets only if the running app has any, and no app is imported in this
+        # process. So ask for the marks explicitly.
         rows = values.rows_of(
             values.listing(before, search, values.marking_sets),
             values.listing(after, search, values.marking_sets),
@@ -212,7 +225,8 @@ class Queries:
             since, was = step, ABSENT
             if time.monotonic() > deadline_s:
                 return {"resume": since}
-        if not since or was is value is ABSENT:
+        has_never_existed = was is ABSENT and value is ABSENT
+        if not since or has_never_existed:  # Step 0 is the state at which the log begins.
             return {"step": None}
         return {"step": since, "was": values.text_of(was), "text": values.text_of(value)}
 
@@ -252,11 +266,11 @@ class Queries:
             "instr(lower(status || ' ' || outcome), lower(:error))": error,
         }
         where = " and ".join(text for text, is_used in filters.items() if is_used)
-        named: Row = terms | {"first": first, "last": last, "indexed": self._last_step()}
+        shared: Row = terms | {"first": first, "last": last, "indexed": self._last_step()}
         # A source is a FROM clause with its parameters. With a key, there is one for each field of
         # each actor with that key, and one for the steps that were sent to the key and may have
         # left no change. The newest steps of all sources are merged below.
-        sources: list[tuple[str, Row]] = [(f"steps where {where}", named)]
+        sources: list[tuple[str, Row]] = [(f"steps where {where}", shared)]
         if key is not None:
             actors = self.database.execute(
                 "select id, actor from actors where actor in (select actor from fields) "
@@ -266,11 +280,14 @@ class Queries:
             changes = "select step from changes where actor = :id and field = :field"
             direct = "key = :key and not touches_own_actor and :actor in ('', actor)"
             sources = [
-                (f"({changes}) cross join steps using (step) where {where}", named | recorded)
-                for id, name in actors.fetchall()
-                for recorded in ({"id": id, "field": field} for field in self._recorded_names(name))
+                (
+                    f"({changes}) cross join steps using (step) where {where}",
+                    shared | {"id": id, "field": field},
+                )
+                for id, type_name in actors.fetchall()
+                for field in self._recorded_names(type_name)
             ]
-            sources.append((f"steps where {where} and {direct}", named))
+            sources.append((f"steps where {where} and {direct}", shared))
         by_step = {
             row[0]: row
             for source, parameters in sources
@@ -301,7 +318,8 @@ class Queries:
         rows: dict[int, Row] = {}
         for step, id in jobs.first_steps(self.database, first, last, PAGE_ROWS + 1).items():
             job = jobs.summary_at(self.database, id, at)
-            # Step 0 means that the command is older than the retained log.
+            # A job's id holds the position of the command that has started it. Step 0 means that
+            # the command is older than the retained log.
             starter = self._step_at("entry, ordinal", position_in(id))
             job["started_by"] = self._step(starter) if starter else None
             rows[step] = self._step(step) | {"job": job}
@@ -312,7 +330,11 @@ class Queries:
         return self._step(step)
 
     def explain(self, step: int) -> Row:
-        """One step with its changes, outputs and trace."""
+        """One step with its changes, outputs and trace.
+
+        The index has the changes of small fields. A checkpoint replays the step for the rest: the
+        fields in `large`, the actors in `graphs`, the outputs, and the trace.
+        """
         summary = self._step(step)
         changes: list[Row] = []
         large: list[list[str]] = []
@@ -337,10 +359,11 @@ class Queries:
                     shown = islice(rows, values.DIFFERENCES_MAX)
                     changes += [{"actor": actor, "key": key} | row for row in shown]
                     has_more |= next(rows, None) is not None
-        # A checkpoint supplies the rest. `TimeTravel.explain` describes these arguments.
+        # `owners` are the actors whose timers the checkpoint compares. None means all actors, since
+        # an upgrade or a quarantine may change any timer.
         request: Row = {"ask": "explain", "large": large, "graphs": graphs, "owners": None}
         if summary["kind"] in ("command", "timer", "effect"):
-            request["owners"] = [named for _, *named in touched]
+            request["owners"] = [[actor, key] for _, actor, key in touched]
             is_refused = summary["kind"] == "command" and summary["status"] != "OK"
             # A step that has touched no actor may still have cancelled a timer.
             request["finds_owners"] = not touched and not is_refused
@@ -369,32 +392,37 @@ class Queries:
     def _sorted(self, grid: Grid, at: int, wanted: int) -> list[int]:
         """Return at least `wanted` ids, if there are that many, ordered by the grid's column and
         then by key. All actors are read only if the cached order is of no use."""
-        count, kept = max(FIRST_SORTED, SORTED_GROWTH * wanted), self.orders.get(grid)
-        if kept is not None and kept.step != at:
-            kept = self._corrected(grid, kept, at, count)
-        if kept is None or (len(kept.ids) < wanted and not kept.is_whole):
+        count = max(FIRST_SORTED, SORTED_GROWTH * wanted)
+        cached = self.orders.get(grid)
+        if cached is not None and cached.step != at:
+            cached = self._corrected(grid, cached, at, count)
+        if cached is None or (len(cached.ids) < wanted and not cached.is_whole):
             column = self._listed(grid, at, f"id, {VALUE}", "where true")
             ids = by_value(column, count, descending=grid.descending)
-            kept = Sorted(at, ids, len(ids) < count)
+            cached = Sorted(at, ids, len(ids) < count)
         if len(self.orders) >= GRIDS_MAX:
             self.orders.clear()
-        self.orders[grid] = kept
-        return kept.ids
+        self.orders[grid] = cached
+        return cached.ids
 
-    def _corrected(self, grid: Grid, kept: Sorted, at: int, count: int) -> Sorted | None:
+    def _corrected(self, grid: Grid, cached: Sorted, at: int, count: int) -> Sorted | None:
         """Derive the order after step `at` from a cached order, by sorting in the actors that the
         steps in between have touched. Return None if that is not possible or not worthwhile.
         """
         # The order was cached by a request that sees more of the index.
-        if kept.step > self._last_step():
+        if cached.step > self._last_step():
             return None
         statement = f"select actor from touches where step > ? and step <= ? limit {TOUCHES_MAX}"
-        if len(touches := self._column(statement, *sorted((kept.step, at)))) == TOUCHES_MAX:
+        touches = self._column(statement, *sorted((cached.step, at)))
+        if len(touches) == TOUCHES_MAX:
             return None
-        touched, among = set(touches), "not indexed where id in (select value from json_each(:ids))"
-        column = self._listed(grid, at, f"id, {VALUE}", among, ids=json.dumps(kept.ids + touches))
+        touched = set(touches)
+        # Sort only the cached and the touched actors. "not indexed" makes SQLite fetch them by id,
+        # instead of going through all actors in the order of their keys.
+        among = "not indexed where id in (select value from json_each(:ids))"
+        column = self._listed(grid, at, f"id, {VALUE}", among, ids=json.dumps(cached.ids + touches))
         ids = by_value(column, count, descending=grid.descending)
-        if kept.is_whole:
+        if cached.is_whole:
             return Sorted(at, ids, len(ids) < count)
         # A touched actor at the end may really belong behind actors that the cache lacks.
         while ids and ids[-1] in touched:
@@ -410,13 +438,13 @@ class Queries:
         Replay from the last checkpoint up to step `at`. If the value has not changed there, tell
         the page to resume at that checkpoint.
         """
-        starts = self._column("select max(step) from checkpoints where step < ?", at)
-        if starts[0] is None:
+        (checkpoint,) = self._column("select max(step) from checkpoints where step < ?", at)
+        if checkpoint is None:
             return {"step": None}
         change = self._ask(at, {"ask": "last_write", "actor": actor, "path": path})
         if change:
             return change | {"step": self._step_at("entry, ordinal", tuple(change.pop("position")))}
-        return {"resume": starts[0]} if starts[0] else {"step": None}
+        return {"resume": checkpoint} if checkpoint else {"step": None}
 
     def _large_change(
         self, since: int, at: int, actor: list[str], path: list[str], deadline_s: float
@@ -437,13 +465,16 @@ class Queries:
             step = self._step_at("entry, ordinal", tuple(change.pop("position")))
             return change | {"step": step}
         peek = {"ask": "peek"} | request
-        later, digest = starts[0], checkpoints.ask(self.work, starts[0], peek)
+        # The earliest checkpoint that is known to have the present value, which has this hash.
+        earliest = starts[0]
+        digest = checkpoints.ask(self.work, earliest, peek)
         for start in starts[1:]:
-            must_stop = later <= since or time.monotonic() > deadline_s
+            # From `since` back, the index has the field, and `change` can do without checkpoints.
+            must_stop = earliest <= since or time.monotonic() > deadline_s
             if must_stop or checkpoints.ask(self.work, start, peek) != digest:
                 break
-            later = start
-        return {"resume": later} if later else {"step": None}
+            earliest = start
+        return {"resume": earliest} if earliest else {"step": None}
 
     def _ask(self, step: int, request: Row) -> Row:
         """Ask the nearest checkpoint before a step. If that one is gone, an earlier one will do."""
@@ -464,6 +495,7 @@ class Queries:
 
     def _types(self) -> list[str]:
         """The names of all types that have had actors, without reading each actor."""
+        # Each query jumps to the next name in the SQL index. "" comes before all names.
         names = [""]
         while found := self._column(
             "select actor from actors where actor > ? order by actor limit 1", names[-1]
@@ -527,6 +559,7 @@ class Queries:
         return [EXISTS, TOUCHED, *self._field_names(actor)]
 
     def _fields(self, id: int, actor: str, at: int) -> dict[str, bytes | None]:
+        """Return the encoded fields that an actor has after a step. None is a large value."""
         names = self._field_names(actor)
         return {name: body for name in names if (body := self._field(id, name, at)[1]) != b""}
 
@@ -537,11 +570,17 @@ class Queries:
         }
 
 
+def _decoded_fields(fields: dict[str, bytes | None]) -> dict[str, Any]:
+    return {name: values.decoded(body) for name, body in fields.items() if body}
+
+
 def _page(rows: list[Row]) -> Row:
     return {"rows": rows[:PAGE_ROWS], "more": len(rows) > PAGE_ROWS}
 
 
 def _step_row(row: tuple[Any, ...]) -> Row:
+    """Turn the STEP_COLUMNS of a step into its row on the page. The column `outcome` has an encoded
+    reply, or else a text."""
     step, entry, ordinal, time_ns, kind, message, actor, key, caller, status = row[:10]
     body, outcome, via, result = row[10:]
     if isinstance(outcome, bytes):

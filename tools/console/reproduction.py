@@ -14,6 +14,14 @@ The test has four parts, in this order:
 4. Assertions on the changed actors, and on the step's events, posts, effects and timers.
 
 To *refuse* is to give up on the test, with a reason that `source` raises as an OperatorError.
+
+`Reproduction.before` writes the actors of part 2, and `after` their assertions in part 4. `source`
+writes the rest, since only then is the step's kind and outcome known. `_action` chooses the call by
+how the step arrived (`Via`), and adds the timer, effect or job to part 2.
+
+An *effect* is a request for I/O that a worker carries out, and the machine stores a pending effect
+as a timer. A *post* is a message to another cluster. A *job* sends one command to many actors. An
+actor *has objects* if it holds shared or undeclared objects, which object_source.py writes.
 """
 
 from collections.abc import Sequence
@@ -61,6 +69,7 @@ NOT_REPRODUCED = (
 
 def timers_of(machine: Machine, actors: Sequence[Actor]) -> list[Timer]:
     """The timers and effects of these actors and of the app's functions, oldest first."""
+    # A keyless actor type stands in for the app's plain functions.
     hosts = [(id, NO_KEY) for id, actor in machine.app.actor_types.items() if actor.is_keyless]
     table = machine.state.timers.by_id
     timers = [timer for actor in {*actors, *hosts} for timer in table.of_actor(*actor)]
@@ -138,6 +147,7 @@ class Reproduction:
     _constants: list[str] = field(factory=list[str], init=False)
     """The assignments of the saved actors' blocks of text, which follow the test's function."""
     _variables: set[str] = field(factory=set[str], init=False)
+    """The names that the test has given to objects."""
     _asserts: list[str] = field(factory=list[str], init=False)
     _first_timer_id: int = field(default=0, init=False)
     """The next timer id before the step. Ids rise, so the step has started any timer from here
@@ -145,7 +155,8 @@ class Reproduction:
     _new_timers: list[Timer] = field(factory=list[Timer], init=False)
     """The timers and effects that the step has left."""
     _late_timer: str = field(default="", init=False)
-    """The line that replaces the last of `_given` if the step depends on when its timer was due."""
+    """The `given_timer` line with the timer's due time, if the timer fired at another time. The
+    exact version of the test has it in place of the last line of `_given`."""
     _uuids: list[UUID] = field(factory=list[UUID], init=False)
     """The UUIDs that the step drew. A test must not hold the key that they came from."""
     _refusal: str = field(default="", init=False)
@@ -176,13 +187,16 @@ class Reproduction:
         timers = timers_of(self.machine, self.actors)
         self._uuids = secret_uuids_of(self.machine.context, (self.entry.index, self.ordinal))
         self._new_timers = [timer for timer in timers if timer.id >= self._first_timer_id]
+        if self._refusal:
+            return
         try:
-            for actor in () if self._refusal else self.actors:
+            for actor in self.actors:
                 self._asserts += self._assertions(actor)
         except Unwritable as reason:
             self._refuse(str(reason))
 
     def _write_actors(self) -> None:
+        """Remember the actors' state, and write the lines that set them up. Raises Unwritable."""
         instances = {actor: self._instance(actor) for actor in self.actors}
         for actor, instance in instances.items():
             if self._has_objects(actor):
@@ -206,6 +220,7 @@ class Reproduction:
                 )
 
     def _assertions(self, actor: Actor) -> list[str]:
+        """Return the assertions on an actor after the step; none if the step has not changed it."""
         source, instance = self._source, self._instance(actor)
         expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
         objects = self._objects.get(actor)
@@ -226,7 +241,8 @@ class Reproduction:
         ]
 
     def _has_objects(self, actor: Actor) -> bool:
-        """Return whether no expression would make an actor as it is, or `==` would not compare it."""
+        """Return whether an actor holds shared or undeclared objects. No single expression can
+        build such an actor, and `==` cannot compare it."""
         instance = self._instance(actor)
         graph_codec = self.machine.app.actor_types[actor[0]].graph_codec
         return instance is not None and graph_codec.is_needed(instance)
@@ -245,33 +261,36 @@ class Reproduction:
             )
         source, machine = self._source, self.machine
         app = source.name(*(self.archive.app if self.archive else self.app_name).split(":"))
+        # This call is still open: each version of the test appends its own arguments.
         scenario = f"scenario = {source.name('leftfold.testing', 'Scenario')}({app}"
         time = f"time_ns={self.entry.time_ns:_}"
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
         position = f"scenario.given_position({self.entry.index}, {self.ordinal}{caller})"
         uuids = ", ".join(map(source.of, self._uuids))
-        rest = [
-            *([f"scenario.given_uuids({uuids})"] if uuids else ()),
-            "# What happened in the log. Change it to what should have happened.",
-            *self._outcome(step, action),
-            *self._asserts,
-            *(self._consequences(outputs) if step.status == OK else ()),
-        ]
-        exact = [*self._given[:-1], self._late_timer] if self._late_timer else self._given
-        name, text, failure = f"test_step_{self.entry.index}_{self.ordinal}", "", ""
-        for lines in (
-            [f"{scenario}, {time})", *self._given],
-            [f"{scenario}, {time}, seed={machine.seed})", *exact, position],
-        ):
-            source.lines = lines + rest
+        # The lines after the setup, which both versions share.
+        rest = [f"scenario.given_uuids({uuids})"] if uuids else []
+        rest.append("# What happened in the log. Change it to what should have happened.")
+        rest += self._outcome(step, action)
+        rest += self._asserts
+        if step.status == OK:
+            rest += self._consequences(outputs)
+        exact_given = [*self._given[:-1], self._late_timer] if self._late_timer else self._given
+        simple_setup = [f"{scenario}, {time})", *self._given]
+        exact_setup = [f"{scenario}, {time}, seed={machine.seed})", *exact_given, position]
+        name = f"test_step_{self.entry.index}_{self.ordinal}"
+        text = failure = ""
+        for setup in simple_setup, exact_setup:
+            source.lines = setup + rest
             text = source.function(name) + "".join(self._constants)
-            if not (failure := failure_here(text, name)):
+            failure = failure_here(text, name)
+            if not failure:
                 break
         comment = NOT_REPRODUCED if failure else ""
         return comment + self._other_build(text, name, failure) + text
 
     def _other_build(self, text: str, name: str, own_failure: str) -> str:
-        """A comment if the test fails in another way with the code in the current directory."""
+        """Return a comment for the test if it fails with the code in the current directory, and
+        differently than with the step's own build (`own_failure`). Otherwise return ""."""
         build = self.machine.build
         if self.archive is None or build is None:
             return ""
@@ -293,13 +312,17 @@ class Reproduction:
         app = self.machine.app
         events: list[tuple[Any, tuple[str, ...] | None]] = []
         clusters: list[str] = []
-        for slot in (slot for slot in outputs if slot[4] == SlotType.EVENT):
+        for slot in outputs:
+            if slot[4] != SlotType.EVENT:  # A slot's type follows its 4 bytes of length.
+                continue
             *_, tag, version, body, audience = parse_event(bytes(slot))
             if tag == POST:
                 clusters.append(decode_post(body).to)
             else:
                 events.append((app.decode(tag, body, version), decode_audience(audience)))
-        effects = [decode_effect(t.body) for t in self._new_timers if t.message_id == EFFECT]
+        effects = [
+            decode_effect(timer.body) for timer in self._new_timers if timer.message_id == EFFECT
+        ]
         # The expected value of each expression. Empty lists get no assertion.
         expected: dict[str, list[Any]] = {}
         if any(to is not None for _, to in events):
@@ -313,11 +336,17 @@ class Reproduction:
         timers: list[tuple[Any, ...]] = []
         with suppress(Exception):  # A timer's values are checked only when it fires.
             timers = pending_timers(app, self._new_timers, self.entry.time_ns)
-        if self.archive and self.archive.settings:  # A test gets their defaults, delays included.
+        # A timer's delay may come from a setting, and a test gets the settings' defaults. So if the
+        # build had settings, compare only the first two items of each timer, without its delay.
+        if self.archive and self.archive.settings:
             expected["[timer[:2] for timer in scenario.timers]"] = [timer[:2] for timer in timers]
         else:
             expected["scenario.timers"] = timers
-        return [self._source.assertion(*pair) for pair in expected.items() if pair[1]]
+        return [
+            self._source.assertion(expression, value)
+            for expression, value in expected.items()
+            if value
+        ]
 
     def _replay(self) -> str:
         return f"leftfold replay DIR --to {self.entry.index}.{self.ordinal} --pdb"
@@ -330,16 +359,21 @@ class Reproduction:
         source = self._source
         if step.status == Status.FAILED.name:
             return [HANDLER_RAISED, action]
-        if not action.startswith("scenario.ask"):
+        if not action.startswith("scenario.ask"):  # Only a command has a reply or an error.
             return [action]
         if step.reply is not None:
             value = self.machine.app.decode(*step.reply)
             return [action if value is None else source.assertion(action, value)]
-        error = ("leftfold", "Rejected") if step.status == Status.REJECTED.name else None
-        typed = self.machine.app.rejections.get(step.rejection["name"] if step.rejection else "")
-        if typed and typed.__qualname__ == typed.__name__:
-            error = typed.__module__, typed.__name__
-        raised = source.name(*error or ("leftfold.testing", "CommandFailed"))
+        # The command was refused. Find the module and the name of the error that the test expects.
+        # The app's own class is used only if it is at the top level of its module.
+        rejection_name = step.rejection["name"] if step.rejection else ""
+        own_class = self.machine.app.rejections.get(rejection_name)
+        if own_class and own_class.__qualname__ == own_class.__name__:
+            raised = source.name(own_class.__module__, own_class.__name__)
+        elif step.status == Status.REJECTED.name:
+            raised = source.name("leftfold", "Rejected")
+        else:
+            raised = source.name("leftfold.testing", "CommandFailed")
         return [f"with {source.module('pytest')}.raises({raised}):", f"    {action}"]
 
     def _action(self, step: Step) -> str:
@@ -360,6 +394,7 @@ class Reproduction:
         return self._result(self._timer) if step.via == Via.EFFECT else self._fire(self._timer)
 
     def _command(self, step: Step) -> str:
+        """Return the call that sends the step's command, or "" if that reached no handler."""
         source, route = self._source, step.route
         if route is None or route.method.kind != "handler" or step.status == DUPLICATE:
             return ""
@@ -378,6 +413,7 @@ class Reproduction:
         return f"scenario.{ask}({source.of(key)}, {source.of(message)}{caller})"
 
     def _job_step(self, step: Step) -> str:
+        """Set up a job for the step's actor, and return the call that runs one step of it."""
         assert step.route is not None
         message = self._source.of(self.machine.app.decode(step.message_id, step.body))
         key = self._key((step.route.actor.id, step.key))
@@ -390,6 +426,7 @@ class Reproduction:
         result."""
         _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]
         *_, key_bytes, version = COMMAND.unpack_from(slot)
+        # In a system request, the field for the version says which request it is.
         if tag != SYSTEM or REQUESTS.get(version) is not FinishEffect:
             return
         timers = self.machine.state.timers
@@ -410,7 +447,9 @@ class Reproduction:
 
     def _result(self, timer: Timer) -> str:
         """Set up an effect, and return the call that delivers its result, or "" if the step
-        delivered none. A result that was parked or dropped earlier is stored in the effect itself.
+        delivered none. The result is the one that a worker reports in this step, or else one from
+        earlier that is stored in the effect. Without either, the effect may have timed out or been
+        cancelled.
         """
         source, actor = self._source, (timer.actor_type, timer.key)
         effect = decode_effect(timer.body)

@@ -4,6 +4,11 @@ It listens on loopback only, and every path begins with a secret, so other users
 neither read the state nor start a replay. A cookie would not do: browsers send it to every port of
 the host. A request must also name this server in `Host`, and must not come from another origin.
 Nothing here writes to the replica's directory.
+
+The *indexer* (indexer.py) replays the replica's log into an SQLite *index* in a temporary
+directory. `ConsoleServer` starts and restarts it, and answers the page's requests, mostly from that
+index (queries.py). `_Handler` checks each request, serves the page's FILES for a GET, and passes a
+POST to one of the ROUTES on to `ConsoleServer.answer`.
 """
 
 import inspect
@@ -154,7 +159,7 @@ class ConsoleServer(ThreadingHTTPServer):
         if name in local_routes:
             return _call(local_routes[name], arguments)
         with self._lock:
-            work, generation, code = self._work, self.generation, self._indexer.poll()
+            work, generation, exit_code = self._work, self.generation, self._indexer.poll()
             database = sqlite3.connect(work / DATABASE, timeout=60)
             queries, lag = Queries(database, work, self._orders), self._lag
         with closing(database):
@@ -162,9 +167,11 @@ class ConsoleServer(ThreadingHTTPServer):
             database.execute("begin")
             response = _call(getattr(queries, name), arguments)
         if name == "overview":
-            if code not in (None, EXIT_LOG_REWRITTEN):
+            # Add what only the server knows: the indexer's fate, how far the log has got meanwhile,
+            # and whether it is the cluster's current log.
+            if exit_code not in (None, EXIT_LOG_REWRITTEN):
                 response.setdefault(
-                    "error", f"The indexer exited with code {code}: see the terminal."
+                    "error", f"The indexer exited with code {exit_code}: see the terminal."
                 )
             if "indexed_entry" in response:
                 indexed, known = response["indexed_entry"], response["last_entry"]

@@ -13,6 +13,11 @@ step's entry, and `_run` applies that entry with a *watch*: a function that the 
 the ordinal of each step that it starts. The start of a later step, or the end of the entry, marks
 the end of the wanted step. A request that has to run the step twice makes its trial in a further
 fork (`in_fork`), since a step cannot be undone.
+
+There are two kinds of trial. `_used_actors` finds the actors that a step reads or changes. A
+*rehearsal* (`_rehearse`) finds the objects that it writes in an actor with shared or undeclared
+objects, so that the real run has to copy and compare only those. A value's *fingerprint* is its
+encoding as msgpack (values.py).
 """
 
 from collections.abc import Callable, Iterator
@@ -79,6 +84,8 @@ class TimeTravel:
     load: LoadBuild | None
     app_name: str = ""
     _strict: bool = field(default=False, init=False)
+    """Whether to replay in strict mode, in which the machine also reports the actors that a command
+    only reads. `_used_actors` needs that."""
     _entries: Iterator[Entry] = field(init=False)
 
     def answer(self, request: dict[str, Any]) -> Row:
@@ -103,7 +110,9 @@ class TimeTravel:
             return values.listing(value, find), values.size_of(value), value is not ABSENT
 
         before, after, *_ = self._around(position, capture, capture)
-        return {"rows": values.rows_of(before[0], after[0]), "size": after[1], "exists": after[2]}
+        old_listing, _, _ = before
+        new_listing, size, exists = after
+        return {"rows": values.rows_of(old_listing, new_listing), "size": size, "exists": exists}
 
     def view_objects(
         self, position: Position | None, actor: list[str], path: list[str], find: str
@@ -120,12 +129,13 @@ class TimeTravel:
             view.finish(*self._instance(actor))
             return view.describe(path, find, listing)
 
-        if position is None:
+        if position is None:  # No step runs, so nothing is written.
             before([])
             return after()
-        step = self._advance(position[0]), position[1]
-        (written,) = self._rehearse(*step, [actor])
-        return self._run(*step, partial(before, written), after).after
+        index, ordinal = position
+        entry = self._advance(index)
+        (written,) = self._rehearse(entry, ordinal, [actor])
+        return self._run(entry, ordinal, partial(before, written), after).after
 
     def last_write(self, position: Position, actor: list[str], path: list[str]) -> Row:
         """Like `last_change`, for an actor with shared or undeclared objects."""
@@ -136,7 +146,10 @@ class TimeTravel:
             nonlocal app, stored
             if self.machine.app is not app:
                 app, stored = self.machine.app, self._stored_name(actor)
-            return app, stored and self.machine.state.actors[stored[0]].get(stored[1])
+            if stored is None:
+                return app, None
+            type_id, key = stored
+            return app, self.machine.state.actors[type_id].get(key)
 
         search, results = LastWrite(read, path), list[Row]()
 
@@ -158,15 +171,17 @@ class TimeTravel:
     def last_change(self, position: Position, actor: list[str], path: list[str]) -> Row:
         """The last step from here up to a position that changed a value."""
         read, state = self._reader(actor, path), self.machine.state
-        last = values.fingerprint(read())
+        last_body = values.fingerprint(read())
         change: Row = {}
 
         def finished(running: Position) -> None:
-            nonlocal read, state, last, change
-            if self.machine.state is not state:
+            nonlocal read, state, last_body, change
+            if self.machine.state is not state:  # An upgrade has replaced the state.
                 read, state = self._reader(actor, path), self.machine.state
-            if (now := values.fingerprint(read())) != last:
-                change, last = {"position": running, "bodies": (last, now)}, now
+            body = values.fingerprint(read())
+            if body != last_body:
+                change = {"position": running, "bodies": (last_body, body)}
+                last_body = body
 
         self._replay_steps(position, finished)
         if change:
@@ -188,13 +203,18 @@ class TimeTravel:
         the step may have changed, or None for all actors. With `finds_owners`, the actors that the
         step has used count as owners too.
         """
-        entry, tracers = self._advance(position[0]), list[Tracer]()
-        used = self._used_actors(entry, position[1]) if finds_owners else []
-        written = self._rehearse(entry, position[1], graphs)
+        index, ordinal = position
+        entry = self._advance(index)
+        used = self._used_actors(entry, ordinal) if finds_owners else []
+        written = self._rehearse(entry, ordinal, graphs)
+        # `before` and `after` fill these lists. `tracers` gets exactly one item.
+        tracers, views, changes = list[Tracer](), list[ObjectView](), list[Row]()
 
         def capture() -> tuple[dict[int, Timer], list[bytes]]:
+            """Return the owners' timers by id, and the fingerprint of each large field."""
             bodies = [
-                values.fingerprint(self._reader(location[:2], location[2:])()) for location in large
+                values.fingerprint(self._reader([actor, key], [name])())
+                for actor, key, name in large
             ]
             if owners is None:
                 return dict(self.machine.state.timers.by_id), bodies
@@ -217,12 +237,11 @@ class TimeTravel:
                 changes.extend({"actor": actor[0], "key": actor[1]} | row for row in rows)
             return capture()
 
-        views, changes = list[ObjectView](), list[Row]()
-        run = self._run(entry, position[1], before, after)
-        (old_timers, old), (new_timers, new), outputs, _ = run
+        run = self._run(entry, ordinal, before, after)
+        (old_timers, old_bodies), (new_timers, new_bodies), outputs, _ = run
         described = [describe(slot, self.machine.app) for slot in outputs]
         has_more = any(len(view.changes) > values.DIFFERENCES_MAX for view in views)
-        for (actor, key, name), was, now in zip(large, old, new, strict=True):
+        for (actor, key, name), was, now in zip(large, old_bodies, new_bodies, strict=True):
             rows = _field_differences(name, was, now)
             shown = islice(rows, values.DIFFERENCES_MAX)
             changes += [{"actor": actor, "key": key} | row for row in shown]
@@ -236,17 +255,7 @@ class TimeTravel:
             "truncated": tracers[0].is_truncated,
             "changes": changes,
             "more_changes": has_more,
-            "events": [
-                {
-                    "actor": output["actor"],
-                    "key": str(output["key"]),
-                    # The text begins with the word "event" and a space.
-                    "text": output_text(output)[6:],
-                    "audience": output.get("to"),
-                }
-                for output in described
-                if "event" in output
-            ],
+            "events": [_event_row(output) for output in described if "event" in output],
             "timers": [self._timer(*change) for change in timers[: values.ROWS_MAX]],
         }
 
@@ -262,13 +271,16 @@ class TimeTravel:
             test = Reproduction(self.machine, self.app_name, *step, used, archive, saves_objects)
 
             def before() -> None:
-                test.machine = self.machine
+                test.machine = self.machine  # `_run` has replaced the machine, to add its watch.
                 test.before()
 
             run = self._run(*step, before, test.after)
             return {"source": test.source(run.step, run.outputs)}
 
-        try:  # Statements are easier to read and to edit, so they are tried first.
+        # Objects can be set up by statements, or saved as a block of text. Statements are easier to
+        # read and to edit, so they are tried first. The block is used if there can be no such
+        # statements, or if only the block reproduces the step.
+        try:
             spelled_out = in_fork(partial(write, saves_objects=False))
         except OperatorError:
             return write(saves_objects=True)
@@ -282,7 +294,8 @@ class TimeTravel:
         """Replay up to a position, and call `finished` at least once after each step up to there
         that has reached an actor. This uses no watch, which would take commands off the fast path.
         """
-        changed, last = set[Any](), (last[0], last[1])
+        changed = set[Any]()
+        last = last[0], last[1]  # A position arrives as a JSON list, and is compared with tuples.
 
         def finish_step() -> None:
             changed.clear()
@@ -316,7 +329,8 @@ class TimeTravel:
 
     def _rehearse(self, entry: Entry, ordinal: int, actors: list[list[str]]) -> list[Written]:
         """Return which objects of each actor a step of the next entry writes. The step runs in a
-        fork, so the machine here stays before the entry.
+        fork, so the machine here stays before the entry. None means that any object may be new, as
+        after an upgrade, which is not among the RUN_KINDS: the entries that run handlers.
         """
         if not actors or entry.kind not in RUN_KINDS:
             return [None for _ in actors]
@@ -326,10 +340,10 @@ class TimeTravel:
 
             def before() -> None:
                 for app, instance in map(self._instance, actors):
-                    references = (
-                        None if instance is None else References(app, Values(app), instance)
-                    )
-                    rehearsals.append(references and Rehearsal(references))
+                    if instance is None:
+                        rehearsals.append(None)
+                    else:
+                        rehearsals.append(Rehearsal(References(app, Values(app), instance)))
                 writes.clear()
 
             def after() -> list[Written]:
@@ -377,12 +391,13 @@ class TimeTravel:
         self._watch(watch)
         steps, body = Steps(self.machine), memoryview(entry.body)
         if entry.kind == EntryKind.COMMANDS:
-            body = cut(body, ordinal)
-        elif entry.kind != EntryKind.TIME:
+            body = cut(body, ordinal)  # Leave out the commands after the wanted one.
+        elif entry.kind != EntryKind.TIME:  # The whole entry is one step, such as an upgrade.
             watch(ordinal)
         egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
-        watch(ordinal)  # This call is for a command that reached no handler.
-        # This captures `after` if no later step has started.
+        # Make up for the calls that the machine has not made. `before` is still missing if the
+        # command reached no handler, and `after` if no later step has started.
+        watch(ordinal)
         watch(ordinal + 1)
         header = EntryHeader(entry.index, 0, entry.time_ns, entry.kind)
         step = next(
@@ -403,13 +418,17 @@ class TimeTravel:
         stored = self._stored_name(actor)
         if stored is None:
             return lambda: ABSENT
-        instances = self.machine.state.actors[stored[0]]
-        return lambda: values.value_at(instances.get(stored[1], ABSENT), path)
+        type_id, key = stored
+        instances = self.machine.state.actors[type_id]
+        return lambda: values.value_at(instances.get(key, ABSENT), path)
 
     def _instance(self, actor: list[str]) -> tuple[App, Any]:
         """Return the active App, and the actor [type, key] or None."""
         stored = self._stored_name(actor)
-        return self.machine.app, stored and self.machine.state.actors[stored[0]].get(stored[1])
+        if stored is None:
+            return self.machine.app, None
+        type_id, key = stored
+        return self.machine.app, self.machine.state.actors[type_id].get(key)
 
     def _stored_name(self, actor: list[str]) -> tuple[int, bytes] | None:
         """The type's id and the key's bytes for [type, key]; None if the build has no such type."""
@@ -433,6 +452,7 @@ class TimeTravel:
         }
 
     def _timer(self, change: str, timer: Timer) -> Row:
+        """Describe an added or removed timer. A pending effect is stored as a timer too."""
         app, kind, id, body = self.machine.app, "timer", timer.message_id, timer.body
         if id == EFFECT:
             effect = decode_effect(body)
@@ -445,6 +465,16 @@ class TimeTravel:
             "text": values.call_text(app.messages[id].__name__, body),
             "due_ms": timer.deadline_ns // 1_000_000,
         }
+
+
+def _event_row(output: Row) -> Row:
+    return {
+        "actor": output["actor"],
+        "key": str(output["key"]),
+        # The text begins with the word "event" and a space.
+        "text": output_text(output)[6:],
+        "audience": output.get("to"),
+    }
 
 
 def _field_differences(name: str, was: bytes, now: bytes) -> Iterator[Row]:

@@ -85,6 +85,7 @@ class Tracer:
         return [self._describe(call) for call in self.calls]
 
     def _on_call(self, frame: FrameType, event: str, argument: object) -> Any:
+        """Begin to trace a frame if it runs the app's code. Python calls this for each frame."""
         code = frame.f_code
         is_generated = code.co_filename.startswith("<attrs") or code.co_name.startswith("<")
         if is_generated or frame.f_globals.get("__name__") not in self._modules:
@@ -96,6 +97,7 @@ class Tracer:
                 self.is_truncated = True
                 return None
             values = self._locals(frame)
+            # Names with a dot are an actor's fields (`_locals`), and no arguments.
             arguments = {name: text for name, text in values.items() if "." not in name}
             call = Call(frame, len(self._stack), arguments, values, self._actor_of(frame))
             self.calls.append(call)
@@ -103,6 +105,7 @@ class Tracer:
         return self._on_event
 
     def _on_event(self, frame: FrameType, event: str, argument: Any) -> Any:
+        """Record a line, an exception or a return of the innermost traced call."""
         call = self._stack[-1]
         self._lines += 1
         if self._lines > LINES_MAX:
@@ -117,13 +120,16 @@ class Tracer:
             call.line, call.raised = frame.f_lineno, ""
             call.hits[call.line] = call.hits.get(call.line, 0) + 1
         elif event == "exception":
-            call.raised, call.raised_at = f"{argument[0].__name__}: {argument[1]}", frame.f_lineno
+            error_class, error, _ = argument
+            call.raised, call.raised_at = f"{error_class.__name__}: {error}", frame.f_lineno
         elif event == "return":
             call.result = _text(argument)
             self._stack.pop()
         return self._on_event
 
     def _actor_of(self, frame: FrameType) -> tuple[str, str] | tuple[None, None]:
+        """Return the type and the key of the actor that is the frame's first argument, if it is
+        one. An instance of `Actor` knows its key. Any other actor's key is in its context."""
         code, variables = frame.f_code, frame.f_locals
         instance: Any = variables.get(code.co_varnames[0]) if code.co_argcount else None
         types = self.app.actor_types.values()
@@ -153,7 +159,7 @@ class Tracer:
         code, module = call.frame.f_code, call.frame.f_globals["__name__"]
         stored = self.sources.get(module)
         lines = stored.split("\n") if stored else linecache.getlines(code.co_filename)
-        last = max(end or 0 for _, end, _, _ in code.co_positions())
+        last_line = max(end_line or 0 for _, end_line, _, _ in code.co_positions())
         return {
             "name": code.co_qualname,
             "module": module,
@@ -171,7 +177,7 @@ class Tracer:
                     "values": call.values.get(number, {}),
                     "raised": bool(call.raised) and number == call.raised_at,
                 }
-                for number, text in enumerate(lines[:last], 1)
+                for number, text in enumerate(lines[:last_line], 1)
                 if number >= code.co_firstlineno
             ],
         }

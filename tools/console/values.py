@@ -6,6 +6,11 @@ console's index stores and compares. To *unfold* a value is to turn objects that
 cycles into a tree.
 
 Values are formatted here and not in the browser, whose numbers have only 53 bits.
+
+The file has four parts: finding children (`children`, `child`, `value_at`), writing and reading
+fingerprints (`fingerprint`, `decoded`), short texts (`text_of`), and the rows and differences that
+the page shows (`listing`, `rows_of`, `differences`). A *record* is an instance of a class with
+declared fields, and its *tag* names its class within a union.
 """
 
 import json
@@ -52,6 +57,7 @@ SET_EXTENSION = 127
 PREVIEW_EXTENSION = 126
 """The msgpack extension that holds the text of a field with objects."""
 ARRAY_32, MAP_32 = b"\xdd", b"\xdf"
+"""The first bytes of a msgpack array and of a map whose length follows in 32 bits."""
 
 
 class Members(list[Any]):
@@ -80,7 +86,7 @@ def is_container(value: object) -> bool:
 
 
 def glimpse(value: Any) -> Any:
-    """Return as much of a graph as `text_of` shows."""
+    """Unfold only as much of a value as `text_of` shows."""
     return glimpsed(value, PREVIEW_ITEMS + 1, PREVIEW_DEPTH)
 
 
@@ -92,7 +98,8 @@ def children(value: Any, unfold: Callable[[Any], Any] = unfolded) -> Iterator[tu
         return chain([(TAG, tag)], fields) if (tag := tag_of(value.__class__)) else fields
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
-        keys = mapping if isinstance(mapping, dict) else ()  # A Table's are all of one type.
+        # Only a dict's labels can be ambiguous, since a Table's keys are all of one type.
+        keys = mapping if isinstance(mapping, dict) else ()
         return ((_label_among(keys, key), item) for key, item in mapping.items())
     items = cast(Iterable[Any], value) if is_container(value) else ()
     if isinstance(value, SETS):
@@ -129,8 +136,9 @@ def child(value: Any, label: str) -> Any:
                 return mapping[key]
         # If the keys are of a type that was just tried, and the label cannot stand for another
         # type, then a search through all keys would find nothing either.
-        is_plain_key = type(next(iter(mapping), "")) in map(type, candidates)
-        if is_plain_key and not OTHER_LABEL.fullmatch(label):
+        key_type = type(next(iter(mapping), ""))
+        was_tried = key_type in map(type, candidates)
+        if was_tried and not OTHER_LABEL.fullmatch(label):
             return ABSENT
     elif isinstance(value, SETS):
         if label in value:
@@ -182,7 +190,10 @@ def _holds_set(value: Any) -> bool:
     parts = [item for _, item in children(value)] if is_record(value.__class__) else value
     if isinstance(parts, Mapping):
         parts = cast(Mapping[Any, Any], parts).values()
-    return not UNTOUCHED.issuperset(map(type, parts)) and any(map(_holds_set, parts))
+    # UNTOUCHED has the simple types, which cannot hold a set. This test is faster than recursing.
+    if UNTOUCHED.issuperset(map(type, parts)):
+        return False
+    return any(map(_holds_set, parts))
 
 
 def _marked(value: Any) -> bytes:
@@ -202,6 +213,7 @@ def _marked(value: Any) -> bytes:
 
 
 def _encoded(value: object) -> bytes:
+    """Encode a value without marking its sets, or else its `repr` if it cannot be encoded."""
     if value is ABSENT:
         return b""
     try:
@@ -219,7 +231,9 @@ def decoded(body: bytes) -> Any:
     """The value that has this fingerprint."""
     try:
         return _decode(body) if body else ABSENT
-    except TypeError, msgspec.DecodeError:  # Depending on the version of msgspec.
+    # A map may have a key that is itself a map. Which error that raises depends on the version of
+    # msgspec.
+    except TypeError, msgspec.DecodeError:
         return _with_objects_as_keys(body)
 
 
@@ -247,14 +261,17 @@ class _Key(dict[Any, Any]):
 
 def _with_objects_as_keys(body: bytes, is_key: bool = False) -> Any:
     """Decode msgpack in which a dict's key is itself a map, which msgspec refuses. Each map is read
-    as an array of its keys and values, and those are decoded one by one.
+    as an array of its keys and values, and those are decoded one by one. With `is_key`, the body is
+    part of a key, so the result is made hashable.
     """
     first = body[0]
     # In msgpack, 0x9N, 0xDC and 0xDD begin an array, and 0x8N, 0xDE and 0xDF a map.
-    if first >> 4 == 0x9 or first in (0xDC, 0xDD):
+    is_array = first >> 4 == 0x9 or first in (0xDC, 0xDD)
+    is_map = first >> 4 == 0x8 or first in (0xDE, 0xDF)
+    if is_array:
         items = [_with_objects_as_keys(bytes(part), is_key) for part in _decode_parts(body)]
         return tuple(items) if is_key else items
-    if first >> 4 != 0x8 and first not in (0xDE, 0xDF):
+    if not is_map:
         return _decode(body)
     # The number of pairs follows in 2 or 4 bytes, or is in the low bits of the first byte.
     start = {0xDE: 3, 0xDF: 5}.get(first, 1)
@@ -317,9 +334,11 @@ def listing(
     if search:
         # In a large container, an exact match comes first, so that ROWS_MAX cannot cut it off.
         exact = child(value, search)
-        first = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else []
-        others = (each for each in items if search in each[0] and not (first and each[0] == search))
-        items = chain(first, others)
+        if exact is not ABSENT and size_of(value) > ROWS_MAX:
+            others = ((label, item) for label, item in items if search in label and label != search)
+            items = chain([(search, exact)], others)
+        else:
+            items = ((label, item) for label, item in items if search in label)
     return {
         label: (text_of(item), size_of(item), encoded(item))
         for label, item in islice(items, ROWS_MAX)
@@ -336,10 +355,13 @@ def rows_of(
     removed = [label for label in before if label not in after and len(after) < ROWS_MAX]
     rows: list[Row] = []
     for label in (*after, *removed):
-        old, new = before.get(label, missing), after.get(label, missing)
-        row: Row = {"label": label, "text": new[0], "size": new[1], "changed": old[2] != new[2]}
+        old_text, old_size, old_body = before.get(label, missing)
+        text, size, body = after.get(label, missing)
+        row: Row = {"label": label, "text": text, "size": size, "changed": old_body != body}
         if row["changed"]:
-            row |= {"was": old[0]} | (_changed_items(old[2], new[2]) if old[1] or new[1] else {})
+            row["was"] = old_text
+            if old_size or size:  # It is a container, or was one.
+                row |= _changed_items(old_body, body)
         rows.append(row)
     return rows
 
@@ -349,7 +371,7 @@ def _changed_items(before: bytes, after: bytes) -> Row:
     if len(before) + len(after) > 2 * COMPARED_BYTES_MAX:
         return {}
     items = [*islice(differences(decoded(before), decoded(after), ()), MARKED_ITEMS_MAX + 1)]
-    if not items or not items[0]["path"]:
+    if not items or not items[0]["path"]:  # An empty path means that the whole value differs.
         return {}
     return {"items": items[:MARKED_ITEMS_MAX], "more_items": len(items) > MARKED_ITEMS_MAX}
 
@@ -362,9 +384,10 @@ def differences(before: Any, after: Any, path: tuple[str, ...]) -> Iterator[Row]
         return
     old, new = dict(children(before)), dict(children(after))
     for label in new | old:
-        pair = old.get(label, ABSENT), new.get(label, ABSENT)
-        if pair[0] != pair[1] or type(pair[0]) is not type(pair[1]):
-            yield from differences(*pair, (*path, label))
+        old_item, new_item = old.get(label, ABSENT), new.get(label, ABSENT)
+        # Compare the types too, since 1 equals 1.0 and True.
+        if old_item != new_item or type(old_item) is not type(new_item):
+            yield from differences(old_item, new_item, (*path, label))
 
 
 def call_text(name: str, body: bytes) -> str:

@@ -51,7 +51,8 @@ class Json:
 
 
 class ItemRow(NamedTuple):
-    """The cells for one item of a container, or of a container inside it."""
+    """The cells for one item of a container, or of a container inside it. `inner_key` is the key in
+    that inner container, or None."""
 
     item_key: Any
     inner_key: Any
@@ -170,7 +171,8 @@ class _Conversion:
         node = self.cells.graph.nodes.get(id(value))
         if node is not None and values.is_object(value):
             return self.cells.id_of(node)
-        self.repeated_count += id(value) in self.shown
+        if id(value) in self.shown:
+            self.repeated_count += 1
         if id(value) in self.enclosing or depth > DEPTH_MAX or self.repeated_count > REPEATED_MAX:
             return CUT
         self.shown.add(id(value))
@@ -180,6 +182,8 @@ class _Conversion:
         return plain
 
     def _convert_parts(self, value: Any, depth: int) -> Any:
+        """Convert a method to its name, a sequence or a set to a list, and a record or a named
+        tuple to a dict. A mapping becomes a list of pairs unless all its keys are strings."""
         values = self.cells.graph.values
         if type(value) is MethodType:
             return f"{self.convert(value.__self__, depth)}.{value.__name__}"

@@ -2,9 +2,9 @@
 
 The mirror needs to know what a command has changed among an actor's Python objects,
 without walking all of them. So a `Graph` has a `Node` for each object and container, with a copy of
-its attributes and items. A *place* is one attribute or item of a node, which is its *holder*. The
-state machine says which objects were written (`Writes`), and `update` compares those with their
-copies.
+its attributes and items, which are its *parts*. A *location* (the type `Place`) is one attribute or
+item of a node, and that node is its *holder*. The state machine's undo log says which objects were
+written (`Writes`), and `update` compares those with their copies.
 
 Guarantee: after `update`, the graph has exactly the nodes that the actor leads to. An update visits
 only what was written, added or removed. Only a written list, and every bytearray or NumPy array, is
@@ -44,7 +44,7 @@ Writes = dict[int, list[Any] | None]
 unknown. Ellipsis stands for a key that was added (machine/recording/written_objects.c).
 """
 ANY_OBJECT = 0
-"""The address in `Writes` which says that any object may have been replaced."""
+"""The stand-in for an `id` in `Writes` which says that any object may have been replaced."""
 Place = tuple["Node", bool, Any]
 """An attribute or an item: its holder, whether it is an attribute, and its *label*, which is its
 name, key or position.
@@ -74,8 +74,8 @@ class Node:
     """
     parent: Place | None
     referrers: dict[Place, None] = field(factory=dict[Place, None])
-    """All places that refer to this node, as an ordered set. `parent` is one of them, or None for
-    the actor and for an orphan.
+    """All locations that refer to this node, as an ordered set. `parent` is one of them, or None
+    for the actor and for an orphan.
     """
     attributes: dict[str, Any] = field(factory=dict[str, Any])
     items: Items | None = None
@@ -91,7 +91,7 @@ class Node:
 
 
 class Change(NamedTuple):
-    """A place that has another value. Either value may be ABSENT."""
+    """A location that has another value. Either value may be ABSENT."""
 
     place: Place
     old: Any
@@ -122,12 +122,13 @@ class Graph:
         self._buffers: dict[Place, Any] = {}
         """A copy of each value that is a buffer, or a tuple with one. The undo log does not name
         buffers."""
-        # The negative numbers for objects and for containers that have no serial.
+        # The negative numbers for values without a serial: one series for objects, and one for
+        # containers.
         self._spare_numbers = count(-1, -1), count(-1, -1)
         self._expand([self.root])
 
     def path_to(self, node: Node) -> list[Place]:
-        """Return the places that lead from the actor to a node."""
+        """Return the locations that lead from the actor to a node."""
         path: list[Place] = []
         while node.parent is not None:
             path.append(node.parent)
@@ -138,7 +139,7 @@ class Graph:
         """Catch up with these writes. Without them, compare every node.
 
         All old references are removed and all new ones added before any node is given up. So an
-        object that has only moved to another place keeps its node.
+        object that has only moved to another location keeps its node.
         """
         update = Update()
         for node, keys in self._written(writes).items():
@@ -146,13 +147,16 @@ class Graph:
                 update.former_classes[node], node.cls = node.cls, node.value.__class__
             self._compare(node, keys, update)
         update.changes += self._buffer_changes(update.changes)
+        # Remove the references of the old values, and add those of the new ones.
         orphans: list[Node] = []
-        for place, old, _ in update.changes:
-            orphans += self._unlink(place, old)
+        for location, old, _ in update.changes:
+            orphans += self._unlink(location, old)
         new_nodes: list[Node] = []
-        for place, _, new in update.changes:
-            self._link(place, new, new_nodes)
+        for location, _, new in update.changes:
+            self._link(location, new, new_nodes)
         self._expand(new_nodes)
+        # Drop the nodes that the actor no longer reaches. A node that is both new and lost is not
+        # reported at all.
         lost = self._find_lost(orphans)
         for node in lost:
             self._remove(node)
@@ -165,7 +169,7 @@ class Graph:
 
     def _expand(self, new_nodes: list[Node]) -> None:
         """Copy the parts of new nodes, and add nodes for all that they lead to."""
-        for node in new_nodes:  # It grows.
+        for node in new_nodes:  # `_link` appends to the list, so this visits those nodes too.
             node.attributes, node.items = self._read_attributes(node), self.values.items(node.value)
             for name, value in node.attributes.items():
                 if type(value) not in SCALAR_CLASSES:
@@ -175,37 +179,43 @@ class Graph:
                     self._link((node, False, label), value, new_nodes)
 
     def _read_attributes(self, node: Node) -> dict[str, Any]:
-        if type(node.value).__dictoffset__:
+        """Return a copy of a node's attributes, and index the node by its present `__dict__`."""
+        if type(node.value).__dictoffset__:  # The object has a `__dict__`.
             if node.namespace is not None:
                 self._by_namespace.pop(id(node.namespace), None)
             node.namespace = _native.attributes_of(node.value)
             self._by_namespace[id(node.namespace)] = node
         return self.values.attributes(node.value)
 
-    def _targets(self, place: Place, value: object) -> list[Any]:
-        """Return what a place refers to. A dict's key refers to objects too."""
+    def _targets(self, location: Place, value: object) -> list[Any]:
+        """Return what a location refers to. A dict's key refers to objects too."""
         if value is ABSENT:
             return []
-        if type(place[2]) in SCALAR_CLASSES:
+        _, _, label = location
+        if type(label) in SCALAR_CLASSES:
             return [*self.values.held_by(value)]
-        return [*self.values.held_by(place[2]), *self.values.held_by(value)]
+        return [*self.values.held_by(label), *self.values.held_by(value)]
 
-    def _link(self, place: Place, value: object, new_nodes: list[Node]) -> None:
-        """Record the references of a place that holds `value`. Append the nodes that this creates
-        to `new_nodes`, without reading their parts yet.
+    def _link(self, location: Place, value: object, new_nodes: list[Node]) -> None:
+        """Record the references of a location that holds `value`. Append the nodes that this
+        creates to `new_nodes`, without reading their parts yet.
         """
-        # The usual case, as a shortcut: the value itself is the only node that the place refers to.
-        is_direct = type(place[2]) in SCALAR_CLASSES and self.values.has_identity(value)
+        # The usual case, as a shortcut: the location refers only to the value itself.
+        _, _, label = location
+        is_direct = type(label) in SCALAR_CLASSES and self.values.has_identity(value)
         if not is_direct and buffers_in(value):
-            self._buffers[place] = with_copied_buffers(value, {})
-        for target in (value,) if is_direct else self._targets(place, value):
-            node = self.nodes.get(address := id(target))
+            self._buffers[location] = with_copied_buffers(value, {})
+        for target in (value,) if is_direct else self._targets(location, value):
+            address = id(target)
+            node = self.nodes.get(address)
             if node is None:
                 number = _native.serial_of(target)
-                number = number or next(self._spare_numbers[is_container(target)])
-                node = self.nodes[address] = Node(target, target.__class__, number, place)
+                if not number:
+                    for_objects, for_containers = self._spare_numbers
+                    number = next(for_containers if is_container(target) else for_objects)
+                node = self.nodes[address] = Node(target, target.__class__, number, location)
                 new_nodes.append(node)
-            node.referrers[place] = None
+            node.referrers[location] = None
 
     # Finding changes
 
@@ -225,56 +235,69 @@ class Graph:
         return written
 
     def _compare(self, node: Node, keys: list[Any] | None, update: Update) -> None:
-        attributes, items = node.attributes, node.items
+        """Add a node's changes to `update`, and refresh its copies. `keys` are the written keys, or
+        None if they are unknown."""
+        old_attributes, old_items = node.attributes, node.items
         node.attributes = self._read_attributes(node)
-        update.changes += mapping_changes(node, True, attributes, node.attributes)
-        if keys and any(key is ... for key in keys):
+        update.changes += mapping_changes(node, True, old_attributes, node.attributes)
+        if keys and any(key is ... for key in keys):  # Keys were added.
             keys = _with_newest_keys(node.value, keys)
         # If the written keys are known, compare only those. Otherwise copy and compare all items.
-        if isinstance(items, dict) and keys is not None:
-            update.changes += _update_keys(node, items, keys)
+        if isinstance(old_items, dict) and keys is not None:
+            update.changes += _update_keys(node, old_items, keys)
             return
         node.items = self.values.items(node.value)
-        if isinstance(items, list) and isinstance(node.items, list):
-            update.changes += _sequence_changes(node, items, node.items)
-        elif isinstance(items, dict) and isinstance(node.items, dict):
-            update.changes += mapping_changes(node, False, items, node.items)
+        if isinstance(old_items, list) and isinstance(node.items, list):
+            update.changes += _sequence_changes(node, old_items, node.items)
+        elif isinstance(old_items, dict) and isinstance(node.items, dict):
+            update.changes += mapping_changes(node, False, old_items, node.items)
 
-    def _buffer_changes(self, others: list[Change]) -> list[Change]:
-        """Return the changes of bytearrays and arrays, except in the places that the `others`
-        already cover.
+    def _buffer_changes(self, known_changes: list[Change]) -> list[Change]:
+        """Return the changes inside bytearrays and arrays, except in the locations of the known
+        changes.
         """
-        for place, _, _ in others if self._buffers else ():
-            self._buffers.pop(place, None)
-        for place in [place for place in self._buffers if id(place[0].value) not in self.nodes]:
-            del self._buffers[place]
-        changes = (Change(at, old, at[0].get(*at[1:])) for at, old in self._buffers.items())
-        return [each for each in changes if buffer_contents(each.old) != buffer_contents(each.new)]
+        # Forget the copies in locations that have a new value, or whose holder has been removed.
+        if self._buffers:
+            for location, _, _ in known_changes:
+                self._buffers.pop(location, None)
+        for location in [*self._buffers]:
+            holder, _, _ = location
+            if id(holder.value) not in self.nodes:
+                del self._buffers[location]
+        changes: list[Change] = []
+        for location, copy in self._buffers.items():
+            holder, is_attribute, label = location
+            present = holder.get(is_attribute, label)
+            if buffer_contents(copy) != buffer_contents(present):
+                changes.append(Change(location, copy, present))
+        return changes
 
     # Removing nodes
 
-    def _unlink(self, place: Place, value: object) -> Iterator[Node]:
-        """Remove the references of a place, and yield the nodes whose parent it was."""
-        for target in self._targets(place, value):
+    def _unlink(self, location: Place, value: object) -> Iterator[Node]:
+        """Remove the references of a location, and yield the nodes whose parent it was."""
+        for target in self._targets(location, value):
             if node := self.nodes.get(id(target)):
-                node.referrers.pop(place, None)
-                if node.parent is not None and node.parent == place:
+                node.referrers.pop(location, None)
+                if node.parent is not None and node.parent == location:
                     node.parent = None
                     yield node
 
     def _children(self, node: Node) -> Iterator[tuple[Place, Node]]:
+        """Yield each node that this one refers to, with the location of the reference."""
         for is_attribute, parts in (True, node.attributes), (False, node.items):
             for label, value in labeled(parts):
-                place = node, is_attribute, label
-                for target in self._targets(place, value):
+                location = node, is_attribute, label
+                for target in self._targets(location, value):
                     if child := self.nodes.get(id(target)):
-                        yield place, child
+                        yield location, child
 
     def _find_lost(self, orphans: list[Node]) -> dict[Node, None]:
         """Give each orphan a new parent, and return the nodes that the actor no longer reaches."""
         reached = {self.root}
         lost: dict[Node, None] = {}
-        for node in orphans:  # It grows.
+        # If an orphan finds no parent, its children become orphans too, and are appended.
+        for node in orphans:
             node.parent = _first_reached(node.referrers, reached)
             if node.parent is None:
                 lost[node] = None
@@ -282,37 +305,46 @@ class Graph:
                     if child.parent is not None and child.parent[0] is node:
                         child.parent = None
                         orphans.append(child)
-        # An orphan may have looked for a parent before that one had found its own.
-        found = [(place, node) for node in lost for place in node.referrers if place[0] not in lost]
-        for place, node in found:  # It grows.
+        # A node may have been given up too early, while one of its holders was itself an orphan
+        # that has since found a parent. So rescue each lost node with a holder that is not lost,
+        # and then the lost nodes that it leads to, which the loop appends.
+        rescued = [
+            (location, node)
+            for node in lost
+            for location in node.referrers
+            if location[0] not in lost
+        ]
+        for location, node in rescued:
             if node in lost:
                 del lost[node]
-                node.parent = place
-                found += self._children(node)
+                node.parent = location
+                rescued += self._children(node)
         return lost
 
     def _remove(self, node: Node) -> None:
-        for place, child in self._children(node):
-            child.referrers.pop(place, None)
+        for location, child in self._children(node):
+            child.referrers.pop(location, None)
         node.referrers.clear()  # Without cycles, the nodes are freed at once.
         del self.nodes[id(node.value)]
         self._by_namespace.pop(id(node.namespace), None)
 
 
-def _first_reached(places: Iterable[Place], reached: set[Node]) -> Place | None:
-    """Return the first place whose holder the actor reaches. `reached` caches such holders."""
-    for place in places:
-        node, way = place[0], list[Node]()
+def _first_reached(locations: Iterable[Place], reached: set[Node]) -> Place | None:
+    """Return the first location whose holder the actor reaches. `reached` caches such holders."""
+    for location in locations:
+        # Climb from the holder through its parents, up to a reached node or to an orphan.
+        node, way = location[0], list[Node]()
         while node not in reached and node.parent is not None:
             way.append(node)
             node = node.parent[0]
         if node in reached:
             reached.update(way)
-            return place
+            return location
     return None
 
 
 def _differs(old: Any, new: Any) -> bool:
+    """Compare scalars by type and value, and anything else by identity."""
     if old is new:
         return False
     return type(old) is not type(new) or type(old) not in SCALAR_CLASSES or old != new
@@ -333,19 +365,24 @@ def mapping_changes(
     node: Node, is_attribute: bool, old: dict[Any, Any], new: dict[Any, Any]
 ) -> Iterator[Change]:
     """Yield the differences between two copies of a node's attributes, or of its keyed items."""
+    # A key that is an object may have been replaced by an equal but distinct one. The reference to
+    # the old key is gone, so report its item as removed. The last loop then reports it as added.
     if not SCALAR_CLASSES.issuperset(map(type, old)):
         old = dict(old)
         new_keys = dict(zip(new, new, strict=True))
-        # The key was replaced by an equal but distinct object.
         for key in [key for key in old if new_keys.get(key, key) is not key]:
             yield Change((node, is_attribute, key), old.pop(key), ABSENT)
-    # The keys that `new` lacks, and then the keys whose values are not identical. As above, they
-    # are found without a loop in Python.
-    for key in compress(old, map(is_not, map(new.__contains__, old), repeat(True))):
+    # A mapping may be huge, so the keys of interest are picked out in C, without a loop in Python.
+    # For each old key: `key not in new`.
+    are_removed = map(is_not, map(new.__contains__, old), repeat(True))
+    for key in compress(old, are_removed):
         yield Change((node, is_attribute, key), old[key], ABSENT)
-    for key in compress(new, map(is_not, new.values(), map(old.get, new, repeat(ABSENT)))):
-        if _differs(was := old.get(key, ABSENT), new[key]):
-            yield Change((node, is_attribute, key), was, new[key])
+    # For each new key: `new[key] is not old.get(key, ABSENT)`.
+    are_replaced = map(is_not, new.values(), map(old.get, new, repeat(ABSENT)))
+    for key in compress(new, are_replaced):
+        old_value = old.get(key, ABSENT)
+        if _differs(old_value, new[key]):
+            yield Change((node, is_attribute, key), old_value, new[key])
 
 
 def _with_newest_keys(container: Any, keys: list[Any]) -> list[Any] | None:
@@ -360,15 +397,18 @@ def _with_newest_keys(container: Any, keys: list[Any]) -> list[Any] | None:
 
 
 def _update_keys(node: Node, items: dict[Any, Any], keys: list[Any]) -> Iterator[Change]:
-    """Bring the copy of a mapping or a set up to date under these keys."""
+    """Bring `items`, the copy of a mapping or a set, up to date under these keys, and yield the
+    changes."""
     live = node.value
+    # Take `get` from the base class, so that no override in the app's subclass runs.
     get = cast(Any, Table if node.cls is Table else dict).get
     for key in keys:
         if is_set(live):
             new = key if key in live else ABSENT
         else:
             new = get(live, key, ABSENT)
-        if _differs(old := items.get(key, ABSENT), new):
+        old = items.get(key, ABSENT)
+        if _differs(old, new):
             yield Change((node, False, key), old, new)
             if new is ABSENT:
                 del items[key]

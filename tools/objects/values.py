@@ -106,10 +106,11 @@ class Values:
 
     def _has_identity(self, cls: type) -> bool:
         if cls not in self._have_identity:
+            # An actor always has an identity, and another declared class only if it is mutable.
             is_record = cls in self._shapes.classes and "__actor__" not in vars(cls)
-            is_changeless = is_record and not self._shapes.has_identity(cls)
-            is_composite = issubclass(cls, (tuple, frozenset, MethodType))
-            self._have_identity[cls] = not (is_changeless or is_composite)
+            is_immutable_record = is_record and not self._shapes.has_identity(cls)
+            is_immutable_builtin = issubclass(cls, (tuple, frozenset, MethodType))
+            self._have_identity[cls] = not (is_immutable_record or is_immutable_builtin)
         return self._have_identity[cls]
 
     def is_object(self, value: object) -> bool:
@@ -123,7 +124,8 @@ class Values:
         return self._are_objects[cls]
 
     def stored_classes(self) -> list[type]:
-        """Return the app's classes whose instances would be objects, apart from its actors."""
+        """Return the app's classes whose instances would be objects, apart from its actors, its
+        messages, its enums, and the classes that cannot be stored as plain objects."""
         return [
             cls
             for _, cls in sorted(self._shapes.names.classes.items())
@@ -143,6 +145,7 @@ class Values:
             if UNNAMED in self._hidden[cls]:
                 named = kinds.attributes_named_by(cls)
                 attributes = {name: part for name, part in attributes.items() if name in named}
+        # Leave out a pydantic model's bookkeeping, except for the parts of it that hold data.
         if attributes.pop("__pydantic_fields_set__", None) is not None:
             for name in "__pydantic_extra__", "__pydantic_private__":
                 if attributes.get(name) is None:
@@ -167,7 +170,7 @@ class Values:
         return dict(value.items()) if issubclass(cls, Table) else None
 
     def held_by(self, value: object, seen: set[int] | None = None) -> Iterator[Any]:
-        """Yield the objects and containers that a place with this value refers to.
+        """Yield the objects and containers that an attribute or item with this value refers to.
 
         That is the value itself if it has an identity. A tuple or an immutable record is searched
         for such values instead. `seen` has the ids of those that were searched, which may be shared

@@ -1,7 +1,8 @@
 """One browser's WebSocket: its greeting, its session, and how fast it is read and written to.
 
 Such a connection is called a *page*. It judges nothing itself. Frames go through page_calls.py, and
-subscriptions through page_subscriptions.py, which both ask the gate.
+subscriptions through page_subscriptions.py, which both ask the *gate*, the judge of all requests
+(access/gate.py).
 
 Guarantees: a message that /leftfold.js would never send closes the connection, with the reason. A
 browser that sends too fast is throttled. A browser that reads too slowly gets no more events until
@@ -9,7 +10,9 @@ it has caught up, and is not read meanwhile; events are not queued for it (event
 cluster's window bounds its replies.
 
 `serve` greets the page, and then reads its messages until the connection ends. Output is queued,
-and `flush` sends it in this order: replies, live answers, Synced, events.
+and `flush` sends it in this order: replies, live answers, Synced, events. A *live answer* is
+a new answer to a query that the page follows, and Synced says up to which log index those answers
+are current. The classes of the messages are in wire/browser_protocol.py.
 
 A page has three ids. `session` is what the browser calls its current session, `address` is that
 session's id in the cluster, and `visitor` is the session of its Hello. A *will* is a command that
@@ -114,7 +117,8 @@ class BrowserConnection:
         socket.on_writable = self._flush_soon
         self.caller = b""
         self.visitor = b""
-        """The session of the Hello, which a page repeats on each connection, whichever it uses."""
+        """The session that the Hello has named. A page names the same one on each connection, even
+        if it has since moved to another session, so it identifies a page without a login."""
         self.session = b""
         self.address = b""
         """The id that the page's session has in the cluster. It differs for each caller, so that a
@@ -123,7 +127,8 @@ class BrowserConnection:
             SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
         )
         self.presence_owners: tuple[bytes, bytes] | None = None
-        """See `page_owners`."""
+        """The two ids that own the wills of this page's presence: one while the page is there, and
+        one once it has gone (`page_owners`). It is None until the page has named itself."""
         self.follows_builds = False
         self.is_revoked = False
         self.requests = PageRequests(pages.overload.pages, calls.link.send)
@@ -150,6 +155,7 @@ class BrowserConnection:
 
     async def serve(self, on_admitted: Callable[[], None] = lambda: None) -> None:
         """Read until the connection ends, or is refused."""
+        # The TimeoutError is how `refuse` interrupts the reading.
         with contextlib.suppress(TimeoutError), contextlib.ExitStack() as cleanup:
             async with asyncio.timeout(None) as self._reading:
                 try:
@@ -233,6 +239,8 @@ class BrowserConnection:
         return True
 
     def _take_session(self, session: bytes) -> bool:
+        """Charge a session to the client's quota. If that is used up, close the connection and
+        return False."""
         if refusal := self._gate.take_session(self.client, session):
             self.refuse(refusal.reason, again=True)
         return refusal is None
@@ -273,7 +281,8 @@ class BrowserConnection:
             self._times.begin(requests, read_ns)
             for at in range(0, len(requests), FRAMES_PER_STEP):
                 batch = requests[at : at + FRAMES_PER_STEP]
-                # Large answers may have arrived since the last request.
+                # Large answers since the last request may have overdrawn the caller's rate.
+                # Charging nothing more tells how long to wait for that.
                 if wait_s := self.charge_answer(0):
                     await asyncio.sleep(wait_s)
                 await self._calls.take(self, batch, may_be_dense=len(message) > DENSE_VALUES)
@@ -348,6 +357,8 @@ class BrowserConnection:
         self.presence_owners = page_owners(self.caller, id if self.caller else self.visitor)
         present, _ = self.presence_owners
         self._pages.presence.connect(present)
+        # The cluster keeps a presence as long as a session, so it counts against the same quota. If
+        # that is used up, this call closes the connection.
         self._take_session(present)
 
     # To the browser
@@ -358,7 +369,8 @@ class BrowserConnection:
         self._flush_soon()
 
     def send_reply(self, frame: bytes) -> None:
-        """Send the reply to a command; for a placeholder, the withheld command's error."""
+        """Send the reply to a command. If the web server has refused the command, the cluster got
+        an empty one in its place (page_calls.py), and the page gets the web server's error."""
         self.send_frame(self.failures.explained(frame))
 
     def send_query_answer(self, frame: bytes) -> None:
@@ -409,6 +421,9 @@ class BrowserConnection:
             self.socket.uncork()
 
     def _send_pending(self) -> None:
+        """Send the queued frames. Send the rest only if the socket is not `draining`, which means
+        that the browser has too much unread output. Behind tells the page when events begin to wait
+        for that reason, and when they no longer do."""
         if self._out:  # Most pages that get an event have nothing else.
             self._send_out()
         if self.socket.draining is not None:
@@ -429,10 +444,10 @@ class BrowserConnection:
     def _send_synced(self, low: int, high: int) -> None:
         """Tell the page up to which log index its live queries are current, if that is one that it
         waits for."""
-        valid = self._sources.live.confirm(self) if self.subscriptions.live else high
-        if valid >= low:
-            self.send_text(Synced(valid))
-            self._sync = (valid + 1, high) if valid < high else None
+        current_index = self._sources.live.confirm(self) if self.subscriptions.live else high
+        if current_index >= low:
+            self.send_text(Synced(current_index))
+            self._sync = (current_index + 1, high) if current_index < high else None
         if self._sync is None:
             self._pages.syncing.discard(self)
 
@@ -441,6 +456,7 @@ class BrowserConnection:
         return self.socket.draining is None
 
     def _send_out(self) -> None:
+        """Send the queued frames as one message, and end their spans and their timing."""
         if self._out:
             out, self._out = self._out, []
             if self.spans is not None:

@@ -1,7 +1,9 @@
 """The pages that have greeted: which one has a session, and what they all hear of the cluster.
 
 A *page* is a browser's WebSocket. Its greeting names its session. The web server's *welcome* tells
-it to send its requests, including any that are still unanswered.
+it to send its requests, including any that are still unanswered. The *gate* judges all requests
+(access/gate.py). A page's *address* is its session's id in the cluster, and its *visitor* is the
+session of its greeting, which stays the same when the page moves to another session.
 
 Guarantees: a session has one connection at a time. A page is welcomed only once a leader has answered
 and the gate is open, and again whenever its unanswered requests may have been lost.
@@ -49,7 +51,7 @@ class OpenPages:
     by_address: dict[bytes, BrowserConnection]
     """The pages' connections, by their session in the cluster."""
     build: int | None = field(default=None, init=False)
-    """The checksum that pages are told."""
+    """The checksum of the app's active build, which pages may ask to be told."""
     newest_index: int = field(default=0, init=False)
     """The newest log index that the current connection to the cluster has reported. A page uses it
     to tell its own replies from replies that a duplicate of its tab has left in the session."""
@@ -174,8 +176,9 @@ class OpenPages:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         self.newest_index = max(self.newest_index, index)
         is_of_command = kind == SlotType.REPLY
-        if is_of_command and number:
+        if is_of_command and number:  # Commands are numbered from 1.
             self.gate.command_answered(page.client)
+        # An error or a message may have to be converted for the page. An empty reply passes as is.
         visible = frame
         if status or id:
             outcome = Outcome(status, id, version, frame[REPLY.size :])
@@ -187,12 +190,16 @@ class OpenPages:
 
     def send_live(self, page: BrowserConnection, outcomes: dict[int, Outcome], index: int) -> bool:
         """Send a page all of these answers; or none, if something has to wait for a newer build.
-        An answer must not overtake the withheld reply to a command that it reflects."""
+
+        `outcomes` are answers of live queries, by their numbers. A reply is *withheld* if this web
+        server cannot decode it until it has loaded a newer build. An answer must not overtake the
+        withheld reply to a command that it reflects. Returns whether the answers were sent.
+        """
         if self.replies.has_withheld:
             return False
         answers: dict[int, tuple[int, Outcome] | bytes] = {}
         for number, outcome in outcomes.items():
-            if isinstance(outcome, DeclaredOutcome):
+            if isinstance(outcome, DeclaredOutcome):  # A page may see it without conversion.
                 answers[number] = index, outcome
             elif frame := self._visible(LIVE, number, (index, 0), outcome):
                 answers[number] = frame
@@ -204,7 +211,8 @@ class OpenPages:
     def _visible(
         self, kind: int, number: int, position: tuple[int, int], outcome: Outcome
     ) -> bytes | None:
-        """A reply for a page; None if it has to wait for a newer build."""
+        """Build the frame of a reply as a page may see it. Return None if the reply cannot be
+        decoded now, but might be once a newer build is loaded."""
         exposure = self.gate.exposure
         status, id, body = outcome.status, outcome.message_id, outcome.body
         try:
@@ -216,7 +224,7 @@ class OpenPages:
             if not self.replies.may_skip(position[0], error):
                 return None
             status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
-        if lacks_verdict(outcome):
+        if lacks_verdict(outcome):  # A guard could not decide yet, which is no denial of access.
             status = UNAVAILABLE
         version = exposure.app.versions.get(id, 0)
         frame = reply_frame(kind, number, position, status, id, version, body)
@@ -225,12 +233,12 @@ class OpenPages:
         return frame
 
 
-def _take_over(held: dict[K, BrowserConnection], key: K, page: BrowserConnection) -> None:
-    if (earlier := held.get(key)) is not None:
+def _take_over(pages: dict[K, BrowserConnection], key: K, page: BrowserConnection) -> None:
+    if (earlier := pages.get(key)) is not None:
         earlier.refuse("A newer connection has taken over this session.")
-    held[key] = page
+    pages[key] = page
 
 
-def _release(held: dict[K, BrowserConnection], key: K, page: BrowserConnection) -> None:
-    if held.get(key) is page:
-        del held[key]
+def _release(pages: dict[K, BrowserConnection], key: K, page: BrowserConnection) -> None:
+    if pages.get(key) is page:
+        del pages[key]

@@ -52,7 +52,11 @@ def checked_frames(requests: list[tuple[Route, Frame]], bytes_max: int) -> dict[
 
 
 def checked_frame(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
-    """The request to pass on, or its failure."""
+    """Return the request to pass on, or the outcome with which it fails.
+
+    A message that has to be constructed is encoded anew. Any other message passes unchanged, after
+    a check for extreme numbers if its types allow them. `holds_any` means that it declares `Any`.
+    """
     may_have_local_time = _holds_datetimes(route.message) and UTC_OFFSET.search(frame.body)
     if may_have_local_time or needs_constructors(route.message) or holds_any(route.message):
         try:
@@ -77,6 +81,8 @@ def _holds_datetimes(cls: type) -> bool:
 
 
 def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
+    """Build the frame's message with its constructors, and return a frame with that message in the
+    current version of its class. Raises whatever the decoder or a constructor raises."""
     versions, version, body = route.versions, frame.version, frame.body
     if reason := versions.refusal(version):
         return _refused(reason)
@@ -84,6 +90,8 @@ def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
     data = decode_any(body if is_current else versions.lift_body(version, body))
     # An upcaster may leave former fields behind.
     message = built_from_msgpack(data, route.message, allows_unknown=not is_current)
+    # The decoder in C accepts neither unknown fields nor extreme numbers. So a body that it can
+    # read needs no search for them, here or below.
     may_have_unknown = is_current and not is_read_by_c(route.message, body)
     if may_have_unknown and (unknown := unknown_argument(data, route.message)):
         raise msgspec.ValidationError(

@@ -4,11 +4,22 @@ Guarantees: a frame reaches the cluster only with the gate's verdict, in a sessi
 principal, and with that principal as its caller, whatever the browser claims. A request that is refused
 fails without affecting others.
 
-A *page* is a browser's WebSocket, and its *principal* is who has logged in on it. The frames of one
-message form one or more `FrameBatch`es, for which the gate does all waiting. `pass_on` then judges
-each frame, checks its arguments, and builds the frame for the cluster. Under overload, a frame is
-held back until its *turn*, and is judged only then. A *will* is a command that runs once its sender
-has left; it reaches the cluster inside a SetWill.
+A *page* is a browser's WebSocket, and its *principal* is who has logged in on it. A *will* is a
+command that runs once its sender has left; it reaches the cluster inside a SetWill.
+
+The life of a batch of frames:
+
+1. `PageCalls.take` wraps the frames in a `FrameBatch`, and hands that to `Gate.admit`.
+2. The gate waits until its policy (the rules of access) is current, and awaits the batch's `read`,
+   which checks very large arguments in a thread. The gate may also look up which of the target
+   actors exist. It keeps the results in the batch's `findings`, to charge the user for new actors.
+3. The gate calls the batch's `send`, which gives each frame to `PageCalls.pass_on`. Under overload,
+   a frame is first held back until its *turn* in a queue that all users share (page_requests.py).
+4. `pass_on` gets the gate's verdict, checks the arguments, and builds the frame for the cluster.
+
+A refused query is answered here. A refused command is replaced with an empty one, its
+*placeholder*, since the numbers of a session's commands must have no gaps. When the cluster refuses
+the placeholder, the page gets the original error instead (page_failures.py).
 """
 
 import asyncio
@@ -65,7 +76,12 @@ PURPOSES: dict[int, Purpose] = {
     **dict.fromkeys((WILL, PRESENT), Purpose.WILL),
     CANCEL_WILL: Purpose.CANCEL_WILL,
 }
-"""The purpose of each kind of frame. The other kinds call no method of the app."""
+"""The purpose of each kind of frame. The other kinds call no method of the app.
+
+LIVE and PATCHED are queries that are answered again whenever the answer changes. WILL sets a will
+for when the user has left, and PRESENT for when this page has. ABSENT runs the will of a PRESENT
+right away, and so is judged as a command.
+"""
 SESSIONLESS = SlotType.PING, LIVE, PATCHED
 """The frames that do not reach the cluster in the page's session, and so need not wait for a
 turn."""
@@ -86,7 +102,8 @@ class PageCalls:
 
     async def take(self, page: BrowserConnection, batch: list[Frame], may_be_dense: bool) -> None:
         """Take a batch of frames through the gate. Return once they are sent or held back, and
-        there is room for more."""
+        there is room for more. `may_be_dense` says that their message is long enough to hold so
+        many values that checking them would stall the event loop."""
         request = FrameBatch(self, page, batch, may_be_dense)
         if request.has_only_pings:  # Pings are answered during an outage too.
             request.send()
@@ -111,35 +128,44 @@ class PageCalls:
         findings: Findings,
         checked: Checked | None,
     ) -> bytes:
-        """Judge a frame. Returns what the cluster gets, which may be nothing. Raises Violation."""
+        """Judge a frame. Returns what the cluster gets, which may be nothing. Raises Violation.
+
+        `call` is what the gate needs to know of the frame, or None if the frame calls no method.
+        `checked` is the result of checking its arguments in a thread, if that was done.
+        """
         if page.is_revoked:
             return b""
         if call is None:
             return self._without_call(page, frame)
         permit = self.gate.judge(page.client, call, findings)
-        if permit is TOO_MANY_ACTORS:  # Trying again later would not help an invalid command.
+        # This refusal tells the page to try again later, which would not help a command with
+        # invalid arguments. Such a command gets the error about its arguments instead.
+        if permit is TOO_MANY_ACTORS:
             route = self.gate.exposure.commands[call.message_id]
-            if isinstance(invalid := self._valid(page, route, frame, checked), Outcome):
-                return self._fail(page, frame, invalid)
+            frame_or_failure = self._check_arguments(page, route, frame, checked)
+            if isinstance(frame_or_failure, Outcome):
+                return self._fail(page, frame, frame_or_failure)
         if isinstance(permit, Refusal):
             return self._refuse(page, frame, permit)
         if frame.kind != CANCEL_WILL:
-            valid = self._valid(page, permit.route, frame, checked)
-            if isinstance(valid, Outcome):
-                return self._fail(page, frame, valid)
-            frame = valid
+            frame_or_failure = self._check_arguments(page, permit.route, frame, checked)
+            if isinstance(frame_or_failure, Outcome):
+                return self._fail(page, frame, frame_or_failure)
+            frame = frame_or_failure
         if call.purpose is Purpose.QUERY:
             return self._query(page, frame, permit)
         return self._command(page, frame, permit)
 
-    def _valid(
+    def _check_arguments(
         self, page: BrowserConnection, route: Route, frame: Frame, checked: Checked | None
     ) -> Frame | Outcome:
         """Return a frame with its arguments checked, or the outcome with which it fails. `checked`
         is the result of an earlier check in a thread, if there was one."""
         # The earlier result holds only for the same route. A release creates new routes.
-        if checked is not None and checked[0] is route:
-            return checked[1]
+        if checked is not None:
+            checked_route, frame_or_failure = checked
+            if checked_route is route:
+                return frame_or_failure
         return checked_frame(route, frame, self.frame_bytes_max(page))
 
     def _without_call(self, page: BrowserConnection, frame: Frame) -> bytes:
@@ -151,6 +177,7 @@ class PageCalls:
             return b""
         if frame.kind == SlotType.CLOSE:
             return frames.close_session(page.address)
+        # This is an OPEN. A session that the cluster cannot evict needs the gate's permission.
         is_lasting = frame.session_kind != SessionKind.EVICTABLE
         if is_lasting and (refusal := self.gate.judge_lasting_session(page.client)):
             page.revoke(refusal.reason)
@@ -158,6 +185,8 @@ class PageCalls:
         return frames.open_session(page.address, page.caller, frame.session_kind, frame.number)
 
     def _query(self, page: BrowserConnection, frame: Frame, permit: Permit) -> bytes:
+        """Return the cluster's frame for a permitted query. A live query becomes a subscription
+        instead, and nothing is sent for it here."""
         kind, id, number, _, version, key, body = frame
         if kind != SlotType.QUERY:
             page.subscriptions.watch(frame)
@@ -165,6 +194,7 @@ class PageCalls:
         return frames.query(id, page.address, number, key, body, version, page.caller, permit.stamp)
 
     def _command(self, page: BrowserConnection, frame: Frame, permit: Permit) -> bytes:
+        """Return the cluster's frame for a permitted command or will."""
         kind, id, number, unanswered, version, key, body = frame
         # The other kinds set, cancel or trigger a will.
         if kind != SlotType.COMMAND:
@@ -172,12 +202,15 @@ class PageCalls:
             body = encode_body(self._will(page, frame, permit))
             if COMMAND.size + len(body) > self.calls.frame_bytes_max:
                 return self._refuse(page, frame, Refusal(Status.BAD_REQUEST, TOO_LARGE))
-        # The stamp (`Policy.stamps`) travels in the high bits of the count of unanswered commands.
-        # A larger count would let the page choose its own stamp.
+        # The stamp tells the replica on which build's rules the gate's verdict has relied, so that
+        # it can refuse a message that a release has withdrawn meanwhile. It travels in the high
+        # bits of the count of unanswered commands. The page's count is capped, since the page could
+        # otherwise set those bits, and so choose its own stamp.
         unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | permit.stamp
         return frames.command(id, page.address, number, unanswered, key, body, version)
 
     def _will(self, page: BrowserConnection, frame: Frame, permit: Permit) -> SetWill:
+        """Build the system request that sets, cancels or triggers the frame's command as a will."""
         key_type = cast(Any, permit.route.actor.key.__name__)
         command = EncodedCommand(key_type, frame.key, frame.message_id, frame.version, frame.body)
         will = self.presence.will_for(frame.kind, command, page.owner, page.presence_owners)
@@ -188,6 +221,7 @@ class PageCalls:
     # Refusals
 
     def _fail(self, page: BrowserConnection, frame: Frame, outcome: Outcome) -> bytes:
+        """Refuse a frame with the error that the check of its arguments has found."""
         status, body = outcome.status, outcome.body
         refusal = Refusal(status, self.replies.reason(status, body).decode())
         details = rejection_frame(self.gate.exposure.rejection(status, body))
@@ -204,7 +238,9 @@ class PageCalls:
         if PURPOSES[frame.kind] is Purpose.QUERY:
             page.refuse_query(frame, refusal, details)
             return b""
-        if refusal is UNCONFIRMED_REPLIES:  # The page sends this number again.
+        # The page has to acknowledge earlier replies first, and then sends this command again under
+        # the same number. So no placeholder may use that number up.
+        if refusal is UNCONFIRMED_REPLIES:
             reply = reply_frame(SlotType.REPLY, frame.number, (0, 0), refusal.status, 0, 0, b"")
             page.send_frame(reply)
             return b""
@@ -219,20 +255,22 @@ class PageCalls:
         if refusal.reason != MEMORY_FULL:
             page.send_frame(refused)
             return
+        # Send a placeholder for the command. The count of unanswered commands tells the cluster
+        # which earlier replies it may forget, so give the largest count, which releases none.
         number = refusal.request
-        unanswered = min(number, self.link.window)  # This confirms no reply.
+        unanswered = min(number, self.link.window)
         frame = Frame(SlotType.COMMAND, SYSTEM, number, unanswered, 0, NO_KEY, b"")
         self.link.send(self._refuse(page, frame, Refusal(HTTPStatus.INSUFFICIENT_STORAGE, NO_ROOM)))
 
 
 class FrameBatch(GateRequest[None]):
-    """Consecutive frames of one page."""
+    """Consecutive frames of one page. `Gate.admit` awaits `read`, and then calls `send`."""
 
     def __init__(
-        self, parts: PageCalls, page: BrowserConnection, batch: list[Frame], may_be_dense: bool
+        self, page_calls: PageCalls, page: BrowserConnection, batch: list[Frame], may_be_dense: bool
     ) -> None:
         super().__init__(page.client)
-        self._parts, self._page, self._may_be_dense = parts, page, may_be_dense
+        self._page_calls, self._page, self._may_be_dense = page_calls, page, may_be_dense
         self._frames = [(frame, _call_in(frame)) for frame in batch]
         self._checked: dict[Frame, Checked] = {}
         self.calls = [call for _, call in self._frames if call is not None]
@@ -243,23 +281,27 @@ class FrameBatch(GateRequest[None]):
         return not self.calls and all(frame.kind == SlotType.PING for frame, _ in self._frames)
 
     async def read(self, policy: Policy) -> None:
-        """Check the arguments in a thread, if they have very many values."""
+        """Prepare the batch for its verdict. Begin the frames' spans if tracing is on, and check
+        their arguments in a thread if those are *dense*: if they have very many values."""
         if (spans := self._page.spans) is not None:
             for frame, _ in self._frames:
                 spans.begin(policy.exposure, frame.kind, frame.message_id, frame.number)
         if self._may_be_dense and are_dense(frame.body for _, frame in self._costly()):
             caller = self.client.principal.caller
-            self._checked = await self._parts.dense_bodies.read(self._check_all, caller)
+            self._checked = await self._page_calls.dense_bodies.read(self._check_all, caller)
 
     def _check_all(self) -> dict[Frame, Checked]:
-        """Check the costly frames, against the build that is served when the batch's turn has
-        come."""
-        return checked_frames(self._costly(), self._parts.frame_bytes_max(self._page))
+        """Check the arguments of the costly frames. The batch may have waited for the thread, so
+        the routes are looked up again, in the build that is served now."""
+        return checked_frames(self._costly(), self._page_calls.frame_bytes_max(self._page))
 
     def _costly(self) -> list[tuple[Route, Frame]]:
-        """Return the requests whose check may visit each value. A limit may be lifted before their
-        verdict, so only requests that the policy refuses are left out."""
-        policy, principal = self._parts.gate.policy, self.client.principal
+        """Return the requests whose check may have to visit each value of their arguments.
+
+        A request that the policy forbids is left out, since it will be refused unchecked. A request
+        that only exceeds a temporary limit stays, since there may be room by the time it is judged.
+        """
+        policy, principal = self._page_calls.gate.policy, self.client.principal
         costly: list[tuple[Route, Frame]] = []
         for frame, call in self._frames:
             if call is None or call.purpose is Purpose.CANCEL_WILL:
@@ -280,20 +322,22 @@ class FrameBatch(GateRequest[None]):
         for frame, call in self._frames:
             checked = self._checked.get(frame) if self._checked else None
             if requests.room.is_limited and self._needs_turn(frame, call):
-                arguments = self._parts, page, frame, call, self.findings, checked
+                arguments = self._page_calls, page, frame, call, self.findings, checked
                 size_bytes = COMMAND.size + len(frame.key) + len(frame.body)
                 user = self.client.account or page
                 requests.hold(partial(_pass_on_later, *arguments), size_bytes, user)
             else:
-                outgoing.append(self._parts.pass_on(page, frame, call, self.findings, checked))
-        if joined := b"".join(outgoing):  # After a ping, the link must not expect an answer.
+                outgoing.append(self._page_calls.pass_on(page, frame, call, self.findings, checked))
+        # The link expects an answer to whatever it is given, so give it nothing if no frame is for
+        # the cluster, as after a ping.
+        if joined := b"".join(outgoing):
             requests.send(joined)
 
     def _needs_turn(self, frame: Frame, call: Call | None) -> bool:
         """Return whether a frame must wait for its turn under overload. A query that the gate will
         refuse need not. A refused command must, since an empty one is sent in its place."""
         if call is not None and frame.kind == SlotType.QUERY:
-            return self._parts.gate.screen(self.client, call) is None
+            return self._page_calls.gate.screen(self.client, call) is None
         return frame.kind not in SESSIONLESS
 
 
@@ -304,7 +348,7 @@ def _call_in(frame: Frame) -> Call | None:
 
 
 def _pass_on_later(
-    parts: PageCalls,
+    page_calls: PageCalls,
     page: BrowserConnection,
     frame: Frame,
     call: Call | None,
@@ -317,11 +361,11 @@ def _pass_on_later(
     pages share.
     """
     try:
-        return parts.pass_on(page, frame, call, findings, checked)
+        return page_calls.pass_on(page, frame, call, findings, checked)
     except Violation as violation:
         page.refuse(str(violation))
     except Exception:  # noqa: BLE001
-        parts.replies.warn(traceback.format_exc())
+        page_calls.replies.warn(traceback.format_exc())
     # End the connection, since the session's later requests would follow a missing number.
     page.revoke("The web server failed; its log has the details.")
     return b""

@@ -53,7 +53,13 @@ class PageEvents:
     async def first_event(
         self, message: Subscribe, stream: EventStream, key: bytes | None, caller: bytes
     ) -> Position | None:
-        """Find where the events of the key's current actor begin, if `subscribe` needs that."""
+        """Find where the events of the key's current actor begin, if `subscribe` needs that.
+
+        With `audience="current"`, an event stores no audience: the actor decides who may read it
+        now. The stream may still hold events of a deleted actor with the same key, and a page that
+        asks for the last few events must not get those. So the cluster is asked for the position
+        of the present actor's first event.
+        """
         wants_last = message.after is None and message.last > 0
         if not (wants_last and stream.has_current_audience and caller and key is not None):
             return None
@@ -76,6 +82,7 @@ class PageEvents:
         first_event: Position | None,
     ) -> int:
         """Start a subscription that is permitted. Returns how many retained events it has to scan."""
+        # A topic is the id of an event class with a key, and a serial numbers the stream's events.
         topic, after = (message.message, key), message.after
         if after is None:
             serial = stream.serial_of_last(max(0, message.last), topic, caller, first_event)

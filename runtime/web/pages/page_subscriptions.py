@@ -1,6 +1,10 @@
 """What one page follows: events (page_events.py), live queries, and its own access.
 
-They share one range of numbers and one limit. Guarantee: each begins with a verdict of the gate.
+A *page* is a browser's WebSocket. A *live query* is answered again whenever its answer changes. To
+follow its *access*, a page asks whether it may send some command or receive some events.
+
+All three share one range of numbers and one limit. Guarantee: each begins with a verdict of the
+*gate*, the judge of all requests (access/gate.py).
 """
 
 from __future__ import annotations
@@ -97,6 +101,8 @@ class PageSubscriptions:
             page.refuse_query(frame, Refusal(TOO_MANY_REQUESTS, reason))
         else:
             if frame.kind == PATCHED:
+                # In this kind of frame, `unanswered` is the number of a live query with a similar
+                # answer, on which the first patch may build.
                 self.answers.use_patches(number, frame.unanswered)
             self.live.add(number)
             page.client.quota.live_queries += 1
@@ -110,6 +116,7 @@ class PageSubscriptions:
             raise Violation("The key is too long.")
         verdict = self.gate.predict(self.page.client, message.actor, message.message, message.event)
         if verdict is Verdict.UP_TO_REPLICA:
+            # Only a replica can run the guard, so follow the system query that does that.
             id = message.message or self.gate.policy.own_guard_of(message.actor, message.event)
             find = FindActor(message.actor, key, id)
             self.watch(Frame(LIVE, SYSTEM, message.number, 0, 0, NO_KEY, encode_body(find)))
@@ -134,7 +141,7 @@ class PageSubscriptions:
 
 
 class EventSubscription(GateRequest[int]):
-    """A page's request for events."""
+    """A page's request for events. `Gate.admit` awaits `read`, and then calls `send`."""
 
     needs_leader = False
 

@@ -1,6 +1,9 @@
 """Tells the cluster who is connected, so that their wills wait (actors/machine_state/wills.py).
 
-A *will* is a command that the cluster runs once its *owner*, a user or a page, has left.
+A *will* is a command that the cluster runs once its *owner*, a user or a page, has left. The web
+server regularly *reports* the connected owners, and each report postpones their wills by a *grace
+period*. A page's *presence* is a will for when that one page has gone, and a page *enters* by
+setting it.
 
 While the cluster holds no wills, only owners who have set one here are reported. A user who
 disconnects has left between one grace period and one and a third later, unless any web server has
@@ -38,8 +41,9 @@ def owner_of(caller: bytes, visitor: bytes) -> bytes:
 
 
 def page_owners(caller: bytes, page: bytes) -> tuple[bytes, bytes]:
-    """The owners of a page's presence: while it lasts, and once it has ended. Nobody postpones the
-    second one, so moving a will there runs it, unless the page moves it back in time."""
+    """Return the two owners of a page's presence: one for while it lasts, and one for once it has
+    ended. The second owner is never reported as connected. So a will that is moved to the second
+    owner runs, unless the page moves it back in time."""
     present, absent = (
         blake2b(b"%s %d %s %s" % (kind, len(page), page, caller), digest_size=OWNER_BYTES).digest()
         for kind in (b"present", b"absent")
@@ -144,12 +148,14 @@ class Presence:
             await self._report(owners)
 
     async def _report(self, owners: Collection[bytes]) -> None:
+        """Report these owners, or only those with a will if the cluster is not known to have any.
+        Their ids are concatenated, and split over as many commands as the frame limit requires."""
         joined = b"".join(
             owners if self.has_wills else self._owners_with_wills.intersection(owners)
         )
         room = batch_bytes(self.calls.frame_bytes_max) - WRAPPER_BYTES
-        step = room // OWNER_BYTES * OWNER_BYTES
-        parts = (joined[at : at + step] for at in range(0, len(joined), step))
+        part_bytes = room // OWNER_BYTES * OWNER_BYTES
+        parts = (joined[at : at + part_bytes] for at in range(0, len(joined), part_bytes))
         await asyncio.gather(
             *(self.calls.system_command(KeepPresent(part, self.grace_ns)) for part in parts)
         )

@@ -37,6 +37,7 @@ SILENCE_CHECKS, PING_AT_CHECK = 6, 4
 """After how many checks in a row without a message a browser is dropped, and after how many it is
 pinged."""
 SILENCE_GROUPS = 100
+"""Into how many groups `SilenceWatch` divides the connections."""
 LAST_DATA_MS = Struct("52xI")
 """tcpi_last_data_recv, in the kernel's struct tcp_info."""
 HANDSHAKE_HEADERS = ("Upgrade", "Connection", "Sec-WebSocket-Key", "Sec-WebSocket-Version")
@@ -124,7 +125,8 @@ class WebSocket:
                 return None
 
     def check_silence(self) -> None:
-        """Call this SILENCE_CHECKS times in `silence_s_max`. A backlog has a limit of its own."""
+        """Ping or drop a browser that has been silent for too long. Call this SILENCE_CHECKS times
+        in `silence_s_max`. A browser with unread output is left to the time limit of `_drain`."""
         if self._silent_checks is None or self.draining is not None or self.transport.is_closing():
             return
         self._silent_checks += 1
@@ -173,6 +175,7 @@ class WebSocket:
             self.draining = asyncio.create_task(self._drain())
 
     async def _drain(self) -> None:
+        """Wait until the browser has read its backlog, and drop it if that takes too long."""
         try:
             await asyncio.wait_for(self.writer.drain(), self.limits.slow_s_max)
         except TimeoutError, ConnectionError:
@@ -182,10 +185,11 @@ class WebSocket:
 
     async def close(self, code: WSCloseCode, reason: str) -> None:
         """Send a close frame, and drop a browser that does not answer it soon."""
-        encoded = reason.encode()[:CLOSE_REASON_BYTES_MAX].decode(errors="ignore").encode()
+        # Cut the reason to the limit, without leaving a part of a character.
+        short_reason = reason.encode()[:CLOSE_REASON_BYTES_MAX].decode(errors="ignore").encode()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
-                await self.response.close(code=code, message=encoded)
+                await self.response.close(code=code, message=short_reason)
                 return
         self.transport.abort()
 

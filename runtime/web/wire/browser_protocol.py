@@ -276,7 +276,8 @@ class Frame(NamedTuple):
     """A valid request of the page.
 
     `message_id` is the header's tag, which in an OPEN holds the kind of session. `number` is the
-    request's number, and `version` that of the message's class.
+    request's number, and `version` that of the message's class. In a command, `unanswered` counts
+    the page's commands that still lack a reply, so the cluster may forget the earlier replies.
     """
 
     kind: int
@@ -289,7 +290,8 @@ class Frame(NamedTuple):
 
     @property
     def session_kind(self) -> SessionKind:
-        """What an OPEN asks for. The reserve is not for pages."""
+        """What an OPEN asks for. A page gets an ordinary session for any kind but EVICTABLE, so
+        that it cannot take one of the sessions that the cluster keeps in reserve."""
         is_evictable = self.message_id == SessionKind.EVICTABLE
         return SessionKind.EVICTABLE if is_evictable else SessionKind.ORDINARY
 
@@ -301,6 +303,7 @@ def frames_of(
     requests: list[Frame] = []
     at = 0
     while at < len(message):
+        # Pad a header that is cut off, so that it can be unpacked. It fails the check below.
         length, kind, tag = HEADER.unpack_from(message[at : at + HEADER.size].ljust(HEADER.size))
         frame = message[at : at + length]
         checked = frame
