@@ -1,7 +1,6 @@
 """The checks report every pair of builds in which the model of access admits someone new."""
 
 import json
-import re
 from itertools import permutations, product
 
 import pytest
@@ -60,9 +59,15 @@ def is_named(name, report, rules):
     return any(each in " ".join(report) for each in names)
 
 
-def is_blamed(cls, report):
-    """A class that borrows another's event is named when that event's own guard widens."""
-    return cls in re.sub(rf"the event (?!{cls}Said)\w+ of {cls}", "", " ".join(report))
+def check_blame(report, changed_classes, seed):
+    """A report names only classes that have changed. If one class emits the event of another, a
+    change to either may widen it."""
+    text = " ".join(report)
+    for owner, emitter in permutations(CLASSES, 2):
+        borrowed = f"the event {owner}Said of {emitter}"
+        assert borrowed not in text or {owner, emitter} & changed_classes, seed
+        text = text.replace(borrowed, "")
+    assert {cls for cls in CLASSES if cls in text} <= changed_classes, seed
 
 
 def freeze(earlier, app):
@@ -85,8 +90,8 @@ def check_releases(seeds):
             expected = opened(releases[first], releases[old], releases[new])
 
             assert all(is_named(name, report, releases[new]) for name in expected), seed
-            for cls in CLASSES:
-                assert releases[old][cls] != releases[new][cls] or not is_blamed(cls, report), seed
+            changed = {cls for cls in CLASSES if releases[old][cls] != releases[new][cls]}
+            check_blame(report, changed, seed)
             if first == old:
                 assert report == widenings_between(apps[old], app, state), seed
                 widened += bool(expected)
@@ -100,7 +105,7 @@ def test_the_releases_of_the_model_are_reported():
 
 @pytest.mark.long
 def test_an_unchanged_class_may_borrow_an_event_that_widens():
-    check_releases([189990342])
+    check_releases([189990342, 606495321])
 
 
 @pytest.mark.long
