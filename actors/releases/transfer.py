@@ -23,6 +23,7 @@ class Transfer:
     judge: Judge
     timers: FormerTimers
     _rewritten: list[Rewrite] = Factory(list[Rewrite])
+    """The conversions of jobs' messages that `begin` has made, for `undo`."""
 
     def drop_timers_of(self, classes: Collection[str]) -> None:
         """Set aside the timers and effects of the classes that an operator drops. They end with
@@ -43,8 +44,9 @@ class Transfer:
         gone = plan.dropped_types
         return evolve(
             state,
-            actors={id: each for id, each in state.actors.items() if id not in gone},
+            actors={id: instances for id, instances in state.actors.items() if id not in gone},
             actors_count=state.actors_count - sum(len(state.actors.get(id, ())) for id in gone),
+            # The keys of `quarantined` are pairs of an actor's type and key.
             quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
         )
 
@@ -64,10 +66,13 @@ class Transfer:
         assert state is not self.judge.state, "a refusal must find the old state as it was"
         for rewrite in verdict.plan.inversions.late:
             rewrite(state)
+        # A *thing* is an item of the state that holds messages, such as a job. One that is given up
+        # is never decoded or run again.
         for give_up, thing in verdict.give_ups:
             give_up(state, thing)
         if verdict.plan.schemas_to_strip is not None:
             strip_removed_fields(state, *verdict.plan.schemas_to_strip)
+        # Store what the judges of later releases need to know. Older rules keep no such records.
         records = self.judge.records(state)
         if records is None:
             return

@@ -20,7 +20,9 @@ older build would misread it, and the next release would convert it twice.
 2. `_Rerun` shows those fields to the migrations when they run again.
 3. `_RoundTrip` compares the result with the stored state, and words the losses.
 
-The *judge* is the code that decides whether a build can take over the state (judges.py).
+The *judge* is the code that decides whether a build can take over the state (judges.py). Three
+states appear here: `stored` is the untouched state, `copy` is the one that the inverses change, and
+`as_older` is that copy with only the timers that the older build would have.
 """
 
 from collections import Counter
@@ -78,7 +80,7 @@ def invertible_migrations(active: App, incoming: App) -> list[str]:
 def check_undoing(active: App, incoming: App, state: State) -> None:
     """Raise BuildRefused if an operator has asked to undo migrations for a build that is evidently
     not older. As a rollback, the switch would skip the checks of a release, and would be final."""
-    for evidence in _signs_of_newer_code(active, incoming, state):
+    for evidence in _signs_of_newer_code(active, incoming, state):  # The first is enough.
         raise BuildRefused(
             f"--undo-migrations is for older code, but this build {evidence}: run "
             "`leftfold upgrade --now` without that option"
@@ -106,36 +108,41 @@ def undo(
 ) -> UndoneMigrations:
     """Run the inverses of these migrations on the copy of the `stored` state, latest first, and
     find what they lose. Raise BuildRefused if an inverse fails."""
-    inverses = _Inverses(*_arguments(active, active, copy), older=older)
+    inverses = _Inverses(*_former_state_arguments(active, active, copy), older=older)
     with serving_former_state(inverses):
         failure = run([active.inverses[name] for name in reversed(names)], inverses.review)
     if failure:
         raise BuildRefused(failure)
-    # Keep the timers from `restore_timer` that were really taken, and whose actor still exists.
-    restored = inverses.restored_timers.values()
-    timers = [each for each in restored if each.timer.id not in copy.timers.by_id]
-    timers = [each for each in timers if each.timer.key in copy.actors[each.timer.actor_type]]
+    # Keep the timers from `restore_timer` that have really left the copy, and whose actor still
+    # exists.
+    restored = [
+        pending
+        for pending in inverses.restored_timers.values()
+        if pending.timer.id not in copy.timers.by_id
+        and pending.timer.key in copy.actors[pending.timer.actor_type]
+    ]
     # Run the migrations again, on the state as the older build would have it.
-    returned = evolve(copy, timers=Timers())
+    as_older = evolve(copy, timers=Timers())
     kept = map(FormerTimers(copy).with_details, timers_with(copy, older.timers))
-    for pending in (*kept, *timers):
-        pending.put_into(returned.timers)
-    round_trip = _RoundTrip(active, stored, copy, timers)
-    rerun = _Rerun(*_arguments(older, active, returned), fields=inverses.fields)
+    for pending in (*kept, *restored):
+        pending.put_into(as_older.timers)
+    round_trip = _RoundTrip(active, stored, copy, restored)
+    rerun = _Rerun(*_former_state_arguments(older, active, as_older), fields=inverses.fields)
     with serving_former_state(rerun):
         failure = run([active.migrations[name] for name in names], round_trip.review)
-    # The migrations have failed before `review` could compare anything, so any change counts as
+    # If the migrations have failed before `review` could compare anything, any change counts as
     # lost.
     if not round_trip.is_complete and round_trip.has_changes():
         round_trip.losses.append(f"what the inverses change {IRREVERSIBLE}, as {failure}")
-    return UndoneMigrations(tuple(names), inverses.fields, timers, round_trip.losses)
+    return UndoneMigrations(tuple(names), inverses.fields, restored, round_trip.losses)
 
 
-def _arguments(old: App, new: App, state: State) -> tuple[Any, ...]:
+def _former_state_arguments(old: App, new: App, state: State) -> tuple[Any, ...]:
     """Return the arguments of a `FormerState` that shows the timers of this state."""
     judge = transfer_for(old, new, state).judge
     successors = TimerSuccessors(state.timers, state.timers.next_id)
-    return judge, FormerTimers(state), successors, True, True
+    is_strict = matches_by_name = True
+    return judge, FormerTimers(state), successors, is_strict, matches_by_name
 
 
 class _AssignableFields:
@@ -158,7 +165,9 @@ class _Inverses(FormerState):
 
     older: App = field(kw_only=True)
     fields: dict[int, RestoredFields] = Factory(dict[int, RestoredFields])
+    """The encoded values that were assigned to `former(actor)`, by actor type, key and field."""
     restored_timers: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
+    """The timers that were passed to `restore_timer`, as the older build is to get them, by id."""
 
     @override
     def fields_of(self, actor: Any) -> Any:
@@ -185,18 +194,15 @@ class _Inverses(FormerState):
         pending = self._successors.taken(timer.id)
         stored = pending.timer
         for id, route in self.older.timers.items():
-            if (route.actor.id, route.method.name.rpartition(".")[2]) == (
-                stored.actor_type,
-                method,
-            ):
-                body = encode(
-                    self.older.decode_whole(id, encode(arguments), route.versions.current)
-                )
-                rewritten = stored.rewritten(stored.id, body, rules_of(self._judge.state.build))
-                self.restored_timers[stored.id] = evolve(
-                    pending, timer=evolve(rewritten, message_id=id)
-                )
-                return
+            method_name = route.method.name.rpartition(".")[2]
+            if route.actor.id != stored.actor_type or method_name != method:
+                continue
+            # Pass the arguments through the older build's message class, which checks them.
+            body = encode(self.older.decode_whole(id, encode(arguments), route.versions.current))
+            rewritten = stored.rewritten(stored.id, body, rules_of(self._judge.state.build))
+            timer_of_older = evolve(rewritten, message_id=id)
+            self.restored_timers[stored.id] = evolve(pending, timer=timer_of_older)
+            return
         raise ContextMisuse(f"this actor has no timer method {method!r} in the older build")
 
     def review(self, outputs: Iterable[Output]) -> None:
@@ -204,6 +210,7 @@ class _Inverses(FormerState):
         be refused."""
         self.check_reads()
         for output in outputs:
+            # An effect is stored as a timer with a special message id.
             is_effect = type(output) in (Timer, SetTimer) and _timer_of(output).message_id == EFFECT
             if is_effect or type(output) not in (Lifetime, Timer, SetTimer, CancelTimer):
                 raise BuildRefused(
@@ -226,6 +233,8 @@ class _Rerun(FormerState):
         restored = self.fields.get(newer.id, {}).get(key, {})
 
         def read(name: str) -> object:
+            """Return what an inverse has assigned, or else the actor's own value, or else the older
+            class's default."""
             if name in restored:
                 return self._copy(self._decoder_of(older.cls, name)(restored[name]))
             if name in newer.versions.fields:
@@ -288,10 +297,11 @@ class _RoundTrip:
         counts, examples = Counter[tuple[str, str]](), dict[tuple[str, str], str]()
         for (id, key), stored in self._changed_actors():
             actor = self._app.actor_types[id]
-            again = self._copy.actors[id].get(key)
+            remigrated = self._copy.actors[id].get(key)
+            # Map each thing that differs, a whole actor or a field, to an example.
             found = {actor.name: f"{named(actor, key)} would be gone"}
-            if again is not None:
-                differing = differences(stored, again, self._app.shapes, is_timer_id)
+            if remigrated is not None:
+                differing = differences(stored, remigrated, self._app.shapes, is_timer_id)
                 found = {
                     f"{owner}.{name}": f"{before} would become {after} in {named(actor, key)}"
                     for (owner, name), (before, after) in differing.items()
@@ -316,6 +326,8 @@ class _RoundTrip:
         return [*timers.values()]
 
     def _lost_timers(self, timers: list[PendingTimer]) -> Iterator[str]:
+        """Word the stored timers that are missing from `timers`. They are compared by what they
+        will do (`meaning`), since a timer that a migration sets again has a new id."""
         lost = Counter(each.meaning for each in self._stored_timers.values())
         lost -= Counter(each.meaning for each in timers)
         for id, count in Counter(each.message_id for each in lost.elements()).items():

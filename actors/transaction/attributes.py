@@ -26,12 +26,14 @@ ABSENT = object()
 def is_undeclared(instance: object, name: str) -> bool:
     """Return whether `name` is neither a field nor a data descriptor of the instance's class.
     Raises AttributeError if the running handler may not assign to such an attribute."""
-    cls, runs = type(instance), _native.hook_runs()
+    cls = type(instance)
+    # This is None in a query. Otherwise, `running` has the ids of the objects whose hook is running.
+    runs = _native.hook_runs()
     member = cast(object, getattr_static(cls, name, None))
     if hasattr(type(member), "__set__") or name in field_names(cls):
         return False
-    # Two writes are harmless: a query stores nothing, and an object's hook runs again after a
-    # restore.
+    # Two writes are harmless. A query stores nothing. And what an object's own hook assigns, such
+    # as its `__post_init__`, is assigned again after a restore.
     is_harmless = runs is None or id(instance) in runs.running
     if RUNNING_ENTRY.rules.values_unchanged and not is_harmless:
         raise AttributeError(_not_a_field(cls, name))
@@ -42,7 +44,7 @@ def watch_own_setter(cls: type) -> None:
     """Wrap a class's handwritten `__setattr__`, so that the attributes which it adds are checked.
     Its writes bypass the setter of instance_dicts.c."""
     setter: Callable[[object, str, object], None] = cast(Any, cls).__setattr__
-    if hasattr(setter, "__refuses__"):
+    if hasattr(setter, "__refuses__"):  # It is wrapped already.
         return
 
     @wraps(setter)
@@ -54,7 +56,7 @@ def watch_own_setter(cls: type) -> None:
         before = {*attributes}
         setter(instance, name, value)
         for added in sorted(attributes.keys() - before):
-            is_undeclared(instance, added)
+            is_undeclared(instance, added)  # This raises if the attribute is not allowed.
 
     set_attribute.__refuses__ = True  # pyright: ignore[reportAttributeAccessIssue]
     cast(Any, cls).__setattr__ = set_attribute

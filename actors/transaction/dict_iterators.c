@@ -17,7 +17,9 @@ static int direction_of(PyTypeObject *type)
 {
     if (type == &PyDictIterKey_Type || type == &PyDictIterValue_Type || type == &PyDictIterItem_Type)
         return 1;
-    return type == &PyDictRevIterKey_Type || type == &PyDictRevIterValue_Type || type == &PyDictRevIterItem_Type ? -1 : 0;
+    if (type == &PyDictRevIterKey_Type || type == &PyDictRevIterValue_Type || type == &PyDictRevIterItem_Type)
+        return -1;
+    return 0;
 }
 
 /* Move an iterator to the key at which it stood. It knows how many keys remain, which tells how many lie before it. */
@@ -25,9 +27,11 @@ static void resume(struct dict_iterator *iterator, int direction)
 {
     if (iterator->size != PyDict_Size(iterator->dict)) /* its next step raises, on every replica */
         return;
-    Py_ssize_t position = 0, before = direction > 0 ? iterator->size - iterator->remaining : iterator->remaining;
-    while (before-- > 0)
+    Py_ssize_t keys_before = direction > 0 ? iterator->size - iterator->remaining : iterator->remaining;
+    Py_ssize_t position = 0;
+    for (Py_ssize_t passed = 0; passed < keys_before; passed++)
         PyDict_Next(iterator->dict, &position, NULL, NULL);
+    /* `position` is now just past those keys. A backward iterator gives the last of them next. */
     iterator->position = direction > 0 ? position : position - 1;
 }
 
@@ -51,6 +55,7 @@ static int resume_iterators_of(PyObject *dict)
     return new_referrers != NULL;
 }
 
+/* Resume the iterators over each of these dicts, which are given in a dict by their addresses. */
 int resume_dict_iterators(PyObject *dicts)
 {
     PyObject *address, *dict;

@@ -11,6 +11,10 @@
  * This file replaces the `next` slot of Python's dict iterators. An iterator in a handler is listed from its
  * first step until it ends or is freed. When a dict gains a key, its listed iterators are *spoiled*: their next step
  * raises the RuntimeError that Python raises when it does notice.
+ *
+ * `struct dict_iterator` (type_object.h) is CPython's iterator. Its `size` is the size that it expects its dict to
+ * have, `remaining` counts the keys that it has yet to give, and `position` is where it stands in the dict's memory.
+ * A handler is running if there is an `active_log`, whose `follows_builtins` is unset only under older rules.
  */
 #include "graph.h"
 #include "type_object.h"
@@ -25,9 +29,10 @@ static struct {
     size_t count, capacity;
 } running;
 
+/* CPython's own `next` for each class of iterators, and its function that frees one. */
 static iternextfunc plain_next[KINDS_COUNT];
 static destructor plain_end;
-static int watcher;
+static int watcher; /* the id of the dict watcher, which calls `on_dict_event` */
 
 static int list_iterator(struct dict_iterator *iterator)
 {
@@ -35,7 +40,7 @@ static int list_iterator(struct dict_iterator *iterator)
         size_t capacity = running.capacity ? 2 * running.capacity : 16;
         struct dict_iterator **all = realloc(running.all, capacity * sizeof *all);
         if (!all)
-            return PyErr_NoMemory() != NULL;
+            return PyErr_NoMemory() != NULL; /* always 0 */
         running.all = all;
         running.capacity = capacity;
     }
@@ -46,12 +51,13 @@ static int list_iterator(struct dict_iterator *iterator)
 
 static void unlist_iterator(const PyObject *object)
 {
-    size_t kept = running.count;
-    while (kept && (PyObject *)running.all[kept - 1] != object)
-        kept--;
-    if (kept) {
-        memmove(running.all + kept - 1, running.all + kept, (running.count - kept) * sizeof *running.all);
-        running.count--;
+    /* Search from the newest, since the innermost loop usually ends first. */
+    for (size_t at = running.count; at-- > 0;) {
+        if ((PyObject *)running.all[at] == object) {
+            memmove(running.all + at, running.all + at + 1, (running.count - at - 1) * sizeof *running.all);
+            running.count--;
+            return;
+        }
     }
 }
 
@@ -69,7 +75,7 @@ __attribute__((noinline)) static int begin_or_refuse(struct dict_iterator *itera
 {
     PyObject *dict = iterator->dict;
     if (dict && iterator->size == SPOILED) {
-        int has_same_size = PyDict_GET_SIZE(dict) == iterator->position;
+        int has_same_size = PyDict_GET_SIZE(dict) == iterator->position; /* `spoil` has put the former size there */
         PyErr_SetString(PyExc_RuntimeError, has_same_size ? "dictionary keys changed during iteration" : "dictionary changed size during iteration");
         return 0;
     }
@@ -87,21 +93,24 @@ static inline PyObject *next_of(PyObject *object, size_t kind)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)object;
     /* All keys remain only before the first step. */
-    int is_special = iterator->remaining == iterator->size || iterator->size == SPOILED;
-    if (is_special && !begin_or_refuse(iterator, kind < FORWARD_KINDS_COUNT))
+    int is_first_step = iterator->remaining == iterator->size;
+    if ((is_first_step || iterator->size == SPOILED) && !begin_or_refuse(iterator, kind < FORWARD_KINDS_COUNT))
         return NULL;
     PyObject *new_item = plain_next[kind](object);
-    /* Unlist it now. `__reduce__` drains a copy that lies on the C stack, and is never freed. */
+    /* Unlist an iterator as soon as it ends, and not only when it is freed. An iterator's `__reduce__` runs through a
+     * copy of it on the C stack. That copy is never freed, and would stay in the list as a dangling pointer. */
     if (!new_item && iterator->size)
         unlist_iterator(object);
     return new_item;
 }
 
+/* A slot takes only the iterator, so each class gets its own function, `next_0` to `next_5`. */
 #define DEFINE(kind) \
     static PyObject *next_##kind(PyObject *object) { return next_of(object, kind); }
 DEFINE(0) DEFINE(1) DEFINE(2) DEFINE(3) DEFINE(4) DEFINE(5)
 
-/* Let a loop go on after a rollback to a savepoint has removed the new key (dict_iterators.c). */
+/* Let a loop go on after a rollback to a savepoint has removed the new key (dict_iterators.c). The change has
+ * the iterator's former (size, position) in `old`, and the address of the log in `at`. */
 static int undo_spoiling(struct change *change)
 {
     struct dict_iterator *iterator = (struct dict_iterator *)change->owner;
@@ -127,7 +136,8 @@ static int log_spoiling(struct undo_log *log, struct dict_iterator *iterator)
  * decides the text of the error. */
 static void spoil(struct undo_log *log, struct dict_iterator *iterator)
 {
-    /* A rollback does not take the key out of any other dict, whose loops therefore stay spoiled. */
+    /* A rollback takes the new key out again only if the dict is in the state. So only then is the spoiling logged,
+     * to be undone too. The loops over any other dict stay spoiled. */
     int is_stored = is_tracked(iterator->dict) || owner_number(iterator->dict);
     if (is_stored && !log_spoiling(log, iterator))
         Py_FatalError("no memory to fail a loop over a dict");

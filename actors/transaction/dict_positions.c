@@ -99,7 +99,7 @@ static void next_slot(struct probing *probing)
 Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *value, PyObject **stored)
 {
     struct dict_keys *keys = keys_of(dict);
-    Py_ssize_t found = -1, matches = 0;
+    Py_ssize_t found = -1, matches = 0; /* the position of the last matching entry, and how many have matched */
     if (!owns_keys(dict))
         return -1;
     for (struct probing probing = first_slot(keys, hash); read_slot(keys, probing.slot) != EMPTY_SLOT; next_slot(&probing)) {
@@ -108,18 +108,24 @@ Py_ssize_t position_of(PyObject *dict, PyObject *key, Py_hash_t hash, PyObject *
         if (!entry || position == found || entry->value != value || hash_in(keys, entry) != hash)
             continue;
         found = position;
-        matches = entry->key == key ? 1 : matches + 1;
         *stored = entry->key;
         if (entry->key == key)
-            break;
+            return position;
+        matches++;
     }
     return matches == 1 ? found : -1;
 }
 
-/* The leading holes. A cache evicts the first key of an OrderedDict again and again, and each search for that key would pass the
- * holes that the earlier ones have left. So the note (owners.h) of a stored subclass of dict may be a tuple with their number.
+/* The leading holes
  *
- * A compaction fills the first position. So the note is right for as long as that position has been a hole throughout. */
+ * A cache evicts the first key of an OrderedDict again and again. Each eviction leaves a hole at the start of the
+ * entries, and each search for the first key would have to pass all those holes. So a subclass of dict that an actor
+ * holds may remember how many there are. That number is kept, in a tuple of one item, as the dict's *note*: an object
+ * that owners.h attaches to it.
+ *
+ * A compaction removes the holes, which makes the note wrong. But it also puts a key into the first position. So the
+ * note is right for as long as the first position has stayed a hole, and has to be dropped before a deletion makes
+ * that position a hole again (`note_key_deletion`). */
 
 static int may_note_holes(PyObject *dict) { return !PyDict_CheckExact(dict) && !is_tracked(dict) && is_actors(owner_number(dict)); }
 
@@ -138,6 +144,8 @@ void note_key_deletion(PyObject *dict)
         forget_leading_holes(dict);
 }
 
+/* Return the position at which a forward iterator can begin, which is that of the first key if the dict may note its
+ * holes, and otherwise 0. */
 Py_ssize_t first_position(PyObject *dict)
 {
     if (!may_note_holes(dict) || !owns_keys(dict) || !begins_with_hole(dict))
@@ -145,9 +153,10 @@ Py_ssize_t first_position(PyObject *dict)
     PyObject *note = note_of(dict);
     if (note && !PyTuple_CheckExact(note)) /* it is the dict's hash (stored_keys.c) */
         return 0;
-    Py_ssize_t noted = note ? PyLong_AsSsize_t(PyTuple_GET_ITEM(note, 0)) : 0, position = noted;
+    Py_ssize_t noted = note ? PyLong_AsSsize_t(PyTuple_GET_ITEM(note, 0)) : 0;
+    Py_ssize_t position = noted;
     PyDict_Next(dict, &position, NULL, NULL);
-    position--;
+    position--; /* PyDict_Next leaves it one past the key that it has found */
     PyObject *new_note = position - noted >= NOTED_HOLES_MIN ? Py_BuildValue("(n)", position) : NULL;
     if (new_note)
         set_note(dict, new_note);
@@ -159,6 +168,7 @@ Py_ssize_t last_position(PyObject *dict) { return (owns_keys(dict) ? keys_of(dic
 
 /* Rollbacks */
 
+/* Move the newest entry into a hole, and point its slot there. Returns 0 without an exception if it cannot. */
 int move_newest_to(PyObject *dict, Py_ssize_t hole)
 {
     struct dict_keys *keys = keys_of(dict);
@@ -180,6 +190,8 @@ int move_newest_to(PyObject *dict, Py_ssize_t hole)
     return 1;
 }
 
+/* Give back the position of the newest entry, which an undo has just deleted. The entry before it is then the newest
+ * again, as `move_newest_to` expects. */
 void drop_final_hole(PyObject *dict)
 {
     struct dict_keys *keys = keys_of(dict);
@@ -206,11 +218,13 @@ static PyObject *position_from_python(PyObject *Py_UNUSED(module), PyObject *arg
     PyObject *new_keys = PyDict_Keys(dict);
     Py_ssize_t rank = new_keys ? PySequence_Index(new_keys, key) : -1;
     Py_XDECREF(new_keys);
+    /* `rank` is the key's index among the keys. Step over that many keys and the key itself, to find its position. */
     for (position = 0; rank >= 0 && PyDict_Next(dict, &position, NULL, NULL);)
         rank--;
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(position - 1);
 }
 
+/* Serve `move_to_end` for the stand-in of an OrderedDict. Returns False if the caller has to move the key itself. */
 static PyObject *move_to_end(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyDict_Check(arguments[0]))

@@ -40,8 +40,10 @@ static int clear_frame(PyObject *frame, PyObject *may_finalize)
 {
     PyObject *new_verdict = may_finalize ? PyObject_Vectorcall(may_finalize, &frame, 1, NULL) : Py_NewRef(Py_True);
     Py_XDECREF(new_verdict);
+    if (!new_verdict)
+        return 0;
     if (new_verdict != Py_True)
-        return new_verdict != NULL;
+        return 1;
     PyObject *new_none = PyObject_CallMethodObjArgs(frame, name_clear, NULL);
     if (!new_none) {
         int is_running = PyErr_ExceptionMatches(PyExc_RuntimeError);
@@ -54,27 +56,29 @@ static int clear_frame(PyObject *frame, PyObject *may_finalize)
     if (!new_dict)
         return 1;
     Py_DECREF(new_dict);
-    /* This also empties any dict that `locals()` has made. */
+    /* The frame still refers to a dict, which `locals()` may have made. Reading `f_locals` is meant to empty it too. */
     PyObject *new_locals = PyObject_GetAttrString(frame, "f_locals");
     Py_XDECREF(new_locals);
     return new_locals != NULL;
 }
 
 /* Clear the frames of a traceback. This steals the reference to the traceback, which may be NULL. */
-static int clear_frames(PyObject *new_entry, PyObject *may_finalize)
+static int clear_frames(PyObject *new_traceback, PyObject *may_finalize)
 {
     int done = 1;
-    while (new_entry) {
-        PyObject *new_frame = find_referent(new_entry, frame_type);
+    while (new_traceback) {
+        PyObject *new_frame = find_referent(new_traceback, frame_type);
         done = !new_frame || clear_frame(new_frame, may_finalize);
         Py_XDECREF(new_frame);
-        PyObject *new_next = done ? find_referent(new_entry, &PyTraceBack_Type) : NULL;
-        Py_DECREF(new_entry);
-        new_entry = new_next;
+        PyObject *new_next = done ? find_referent(new_traceback, &PyTraceBack_Type) : NULL;
+        Py_DECREF(new_traceback);
+        new_traceback = new_next;
     }
     return done;
 }
 
+/* Clear the frames of an exception, and those of the chain of exceptions that have led to it. `may_finalize` is a
+ * Python function that chooses the frames, or NULL for all. */
 int clear_locals(PyObject *error, PyObject *may_finalize)
 {
     int done = clear_frames(PyException_GetTraceback(error), may_finalize);
@@ -85,13 +89,13 @@ int clear_locals(PyObject *error, PyObject *may_finalize)
             new_cause = PyException_GetCause(new_error);
         Py_DECREF(new_error);
         new_error = new_cause;
-        PyObject *new_entry = new_cause && PyExceptionInstance_Check(new_cause) ? PyException_GetTraceback(new_cause) : NULL;
-        if (!new_entry)
+        PyObject *new_traceback = new_cause && PyExceptionInstance_Check(new_cause) ? PyException_GetTraceback(new_cause) : NULL;
+        if (!new_traceback)
             break;
         /* Skip the first frame, which has caught the cause. It either is in a traceback that was cleared above, or
          * is still running. */
-        done = clear_frames(find_referent(new_entry, &PyTraceBack_Type), may_finalize);
-        Py_DECREF(new_entry);
+        done = clear_frames(find_referent(new_traceback, &PyTraceBack_Type), may_finalize);
+        Py_DECREF(new_traceback);
     }
     Py_XDECREF(new_error);
     return done;

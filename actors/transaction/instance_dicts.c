@@ -9,6 +9,10 @@
  *
  * An assignment to an attribute that is not a field is logged in the same way. The commit then fails, since no
  * snapshot would keep that attribute (attributes.py).
+ *
+ * A *record* is an instance of a class with fields, such as a dataclass. It is *declared* if annotations lead to its
+ * class, and its *shape* (declared/shape.h) describes its fields. To *adopt* a value is to make it a part of the state,
+ * whose later writes are logged.
  */
 #include "graph.h"
 
@@ -50,9 +54,12 @@ static int log_exposure(PyObject *object)
     int done = new_dict != NULL;
     /* An empty dict belongs to an object that is under construction, such as a copy, and is not in the state. */
     if (done && PyDict_Size(new_dict)) {
-        PyObject *new_copy = !shape->function || touch_object(log, object) ? PyDict_Copy(new_dict) : NULL;
+        /* A class with a `function` has a hook or a validator, and hook_runs.py must hear of the change first. */
+        done = !shape->function || touch_object(log, object);
+        PyObject *new_copy = done ? PyDict_Copy(new_dict) : NULL;
         struct change *change = new_copy ? log_change(log, &dict_exposed, object) : NULL;
-        if ((done = change != NULL)) {
+        done = change != NULL;
+        if (done) {
             change->old = new_copy;
             set_pending(change, object);
             log->has_exposed = 1;
@@ -69,6 +76,8 @@ static PyObject *get_dict(PyObject *object, void *unused)
     return log_exposure(object) ? PyObject_GenericGetDict(object, unused) : NULL;
 }
 
+/* Serve `object.__dict__ = dict`. If the object and its present __dict__ both have owner numbers (owners.h), it is an
+ * undeclared object in the state, and `replace_attributes` takes over. */
 static int set_dict(PyObject *object, PyObject *dict, void *unused)
 {
     if (active_log && active_log->undeclared_dict && owner_number(object) && owner_number(attributes_of(object)))
@@ -76,8 +85,9 @@ static int set_dict(PyObject *object, PyObject *dict, void *unused)
     return log_exposure(object) ? PyObject_GenericSetDict(object, dict, unused) : -1;
 }
 
-static PyObject *report_undeclared, *check_attributes; /* of attributes.py */
+static PyObject *report_undeclared, *check_attributes; /* `is_undeclared` and `check_attributes` of attributes.py */
 
+/* Have attributes.py look at each exposed dict that has more entries than its class has fields. */
 int check_exposed_dicts(struct undo_log *log)
 {
     for (size_t at = 0; at < log->count; at++) {
@@ -100,17 +110,20 @@ int check_exposed_dicts(struct undo_log *log)
 
 /* Return whether this name is an attribute of a declared record that is not one of its fields. Returns -1 with an
  * exception. */
-static int is_undeclared(struct undo_log *log, PyObject *object, PyObject *name)
+static int is_extra_attribute(struct undo_log *log, PyObject *object, PyObject *name)
 {
     const struct shape *shape = class_shape(log, Py_TYPE(object));
-    if (shape && shape->traits & IS_UNDECLARED)
+    if (!shape || shape->traits & IS_UNDECLARED)
         return 0;
-    for (Py_ssize_t at = 0; shape && at < shape->count; at++)
+    for (Py_ssize_t at = 0; at < shape->count; at++)
         if (shape->parts[at].name == name)
             return 0;
-    PyObject *new_verdict = shape ? PyObject_CallFunctionObjArgs(report_undeclared, object, name, NULL) : Py_NewRef(Py_False);
-    Py_XDECREF(new_verdict);
-    return new_verdict ? new_verdict == Py_True : -1;
+    PyObject *new_verdict = PyObject_CallFunctionObjArgs(report_undeclared, object, name, NULL);
+    if (!new_verdict)
+        return -1;
+    int is_confirmed = new_verdict == Py_True;
+    Py_DECREF(new_verdict);
+    return is_confirmed;
 }
 
 /* The `__setattr__` of a declared record's class. */
@@ -118,8 +131,11 @@ static PyObject *set_attribute(PyObject *object, PyObject *const *arguments, Py_
 {
     if (count != 2)
         return PyErr_Format(PyExc_TypeError, "expected 2 arguments, got %zd", count);
-    int undeclared = active_log ? is_undeclared(active_log, object, arguments[0]) : 0;
-    if (undeclared < 0 || (undeclared && !log_exposure(object)) || PyObject_GenericSetAttr(object, arguments[0], arguments[1]) < 0)
+    PyObject *name = arguments[0], *value = arguments[1];
+    int is_extra = active_log ? is_extra_attribute(active_log, object, name) : 0;
+    if (is_extra < 0 || (is_extra && !log_exposure(object)))
+        return NULL;
+    if (PyObject_GenericSetAttr(object, name, value) < 0)
         return NULL;
     Py_RETURN_NONE;
 }

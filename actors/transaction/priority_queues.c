@@ -11,6 +11,12 @@
  * undoes it.
  *
  * Invariant: the items end up exactly where CPython's functions would put them, even if a comparison raises.
+ *
+ * At the commit, each new item is checked against its declared type, and *adopted*: made a part of the state, whose
+ * later writes are logged. A *settled* item is a scalar of the right type, and needs neither. The list's *shape*
+ * (declared/shape.h) describes its items in `parts[0]`. A value is *undeclared* if no annotation gives its type.
+ *
+ * The file goes from rotations, through the searches for a path, to the functions of heapq. `call_heapq` is last.
  */
 #include "graph.h"
 #include "module_watch.h"
@@ -63,7 +69,8 @@ static const struct change_kind raised = {.undo = undo_raising}, lowered = {.und
 /* The commit finds a new item by its position. So each move of an item that it still has to check is logged too. */
 
 /* Return whether an item is an undeclared object that the list's actor holds already, and that may be in this list
- * too without any further check. */
+ * too without any further check. Two objects belong to the same actor if they have the same owner number (owners.h).
+ * A shape is IS_GUARDED if a record's hook or validator may see its values. */
 static int is_own_part(PyObject *heap, PyObject *item)
 {
     const struct shape *list = shape_of(heap);
@@ -74,20 +81,22 @@ static int is_own_part(PyObject *heap, PyObject *item)
     return is_same_type && !((shape->traits | list->undeclared_dict->traits) & IS_GUARDED);
 }
 
-/* Return whether the commit has nothing to do for this item, wherever it ends up. A tuple is ready only if nothing
- * else holds it, since the commit gives each location its own copy. `references` is the reference count that it has
- * in that case. */
-static int is_ready(PyObject *heap, PyObject *item, Py_ssize_t references)
+/* Return whether the commit has nothing to do for this item, wherever it ends up. A tuple qualifies only if none of
+ * its parts needs anything, and if nothing else holds it, since the commit gives each location its own copy of a
+ * shared tuple. `unshared_references` is the reference count that the item has if nothing else holds it. */
+static int commit_can_skip(PyObject *heap, PyObject *item, Py_ssize_t unshared_references)
 {
     const struct shape *location = shape_of(heap)->parts[0].shape;
     if (is_settled(location, item) || is_own_part(heap, item))
         return 1;
-    if (!PyTuple_CheckExact(item) || Py_REFCNT(item) > references)
+    if (!PyTuple_CheckExact(item) || Py_REFCNT(item) > unshared_references)
         return 0;
     int is_undeclared = shape_of(heap)->traits & IS_UNDECLARED;
     for (Py_ssize_t at = 0; at < Py_SIZE(item); at++) {
         PyObject *part = PyTuple_GET_ITEM(item, at);
-        if (is_undeclared ? !is_settled(location, part) && !is_own_part(heap, part) : !kind_of(part))
+        /* In a declared list, any scalar (`kind_of`) passes here, and `fits_exactly` checks the types below. */
+        int is_part_ready = is_undeclared ? is_settled(location, part) || is_own_part(heap, part) : kind_of(part) != 0;
+        if (!is_part_ready)
             return 0;
     }
     return is_undeclared || fits_exactly(location, item);
@@ -103,10 +112,14 @@ static int rotate(PyObject *heap, const struct change_kind *kind, Py_ssize_t top
         return 0;
     change->at = top;
     change->removed = bottom;
-    (kind == &raised ? raise_item : lower_item)(heap, top, bottom);
+    if (kind == &raised)
+        raise_item(heap, top, bottom);
+    else
+        lower_item(heap, top, bottom);
+    /* Tell the commit the new position of each moved item that it has to check. */
     for (Py_ssize_t at = bottom;; at = parent_of(at)) {
         PyObject *item = PyList_GET_ITEM(heap, at);
-        if (!is_ready(heap, item, 1) && !log_moved_item(active_log, heap, at, item))
+        if (!commit_can_skip(heap, item, 1) && !log_moved_item(active_log, heap, at, item))
             return 0;
         if (at == top)
             return 1;
@@ -157,17 +170,17 @@ static int raise_last(PyObject *heap, int is_max)
     return end_sifting(&self, &raised, at, last);
 }
 
-/* Move the root down to where it belongs. Like CPython, this first follows the preceding child down to a leaf, and
- * then goes back up. */
+/* Move the root down to where it belongs. Like CPython, this first goes down to a leaf, always to the child that
+ * precedes its sibling. It then goes back up while the root's item precedes the item there. */
 static int lower_root(PyObject *heap, int is_max)
 {
     struct sifting self = {heap, Py_SIZE(heap), is_max};
     Py_ssize_t at = 0;
     for (Py_ssize_t child = 1; child < self.length; child = 2 * at + 1) {
-        int is_left = child + 1 < self.length ? precedes(&self, child, child + 1) : 1;
-        if (is_left < 0)
+        int goes_left = child + 1 < self.length ? precedes(&self, child, child + 1) : 1;
+        if (goes_left < 0)
             return end_sifting(&self, &lowered, 0, at);
-        at = child + !is_left;
+        at = goes_left ? child : child + 1;
     }
     while (at > 0 && precedes(&self, 0, at) > 0)
         at = parent_of(at);
@@ -181,7 +194,7 @@ enum { ARGUMENT_REFERENCES = 2 };
 
 static PyObject *push(PyObject *heap, PyObject *item, int is_max)
 {
-    PyObject *written = is_ready(heap, item, ARGUMENT_REFERENCES) ? NULL : item;
+    PyObject *written = commit_can_skip(heap, item, ARGUMENT_REFERENCES) ? NULL : item;
     int done = log_splice(heap, Py_SIZE(heap), 0, 1, written, 1) && PyList_Append(heap, item) == 0;
     return done && raise_last(heap, is_max) ? Py_NewRef(Py_None) : NULL;
 }
@@ -203,18 +216,19 @@ static PyObject *replace(PyObject *heap, PyObject *item, int is_max)
 {
     if (!Py_SIZE(heap))
         return PyErr_Format(PyExc_IndexError, "index out of range");
-    return replace_root(heap, item, is_ready(heap, item, ARGUMENT_REFERENCES) ? NULL : item, is_max);
+    return replace_root(heap, item, commit_can_skip(heap, item, ARGUMENT_REFERENCES) ? NULL : item, is_max);
 }
 
+/* Remove the last item, and put it in the place of the root, which is returned. */
 static PyObject *pop(PyObject *heap, int is_max)
 {
     Py_ssize_t last = Py_SIZE(heap) - 1;
     if (last < 0)
         return PyErr_Format(PyExc_IndexError, "index out of range");
-    int was_ready = is_ready(heap, PyList_GET_ITEM(heap, last), 1);
+    int can_skip_last = commit_can_skip(heap, PyList_GET_ITEM(heap, last), 1);
     PyObject *new_last = Py_NewRef(PyList_GET_ITEM(heap, last)), *new_root = NULL;
     if (log_splice(heap, last, 1, 0, NULL, 0) && PyList_SetSlice(heap, last, last + 1, NULL) == 0)
-        new_root = last ? replace_root(heap, new_last, was_ready ? NULL : new_last, is_max) : Py_NewRef(new_last);
+        new_root = last ? replace_root(heap, new_last, can_skip_last ? NULL : new_last, is_max) : Py_NewRef(new_last);
     Py_DECREF(new_last);
     return new_root;
 }
@@ -224,7 +238,9 @@ static PyObject *push_and_pop(PyObject *heap, PyObject *item, int is_max)
     PyObject *new_root = Py_SIZE(heap) ? Py_NewRef(PyList_GET_ITEM(heap, 0)) : NULL;
     int replaces = new_root ? PyObject_RichCompareBool(new_root, item, is_max ? Py_GT : Py_LT) : 0;
     Py_XDECREF(new_root);
-    return replaces < 0 ? NULL : replaces ? replace(heap, item, is_max) : Py_NewRef(item);
+    if (replaces < 0)
+        return NULL;
+    return replaces ? replace(heap, item, is_max) : Py_NewRef(item);
 }
 
 /* Call CPython's function on a copy of the list, and write the result back as one logged change. This serves
@@ -236,6 +252,7 @@ static PyObject *call_with_copy(PyObject *function, PyObject *heap, PyObject *it
         return NULL;
     PyObject *new_result = PyObject_CallFunctionObjArgs(function, new_copy, item, NULL);
     PyObject *new_error = PyErr_GetRaisedException();
+    /* A plain list keeps what a failed call has done so far. Under older rules, that was discarded. */
     int is_kept = new_result || (active_log && active_log->follows_builtins);
     if (is_kept && !set_slice(heap, 0, PY_SSIZE_T_MAX, new_copy))
         Py_CLEAR(new_result);
@@ -270,12 +287,15 @@ static PyObject *call_heapq(PyObject *Py_UNUSED(module), PyObject *const *argume
     PyObject *heap = count > 1 ? arguments[1] : Py_None, *item = count > 2 ? arguments[2] : NULL;
     if (is_watched_container(heap) && !before_container_write(heap))
         return NULL;
-    if (!PyList_Check(heap) || !is_tracked(heap) || !active_log || (count > 3 && active_log->follows_builtins))
+    int is_logged = PyList_Check(heap) && is_tracked(heap) && active_log;
+    int has_too_many_arguments = count > 3;
+    if (!is_logged || (has_too_many_arguments && active_log->follows_builtins))
         return PyObject_Vectorcall(arguments[0], arguments + 1, (size_t)count - 1, NULL);
     const char *name = ((struct function_object *)arguments[0])->definition->ml_name;
     if (!active_log->follows_builtins) {
         PyObject *new_result = call_former_heapq(name, heap, count == 3 ? item : NULL, count);
-        return new_result || PyErr_Occurred() ? new_result : call_with_copy(arguments[0], heap, item);
+        int has_declined = !new_result && !PyErr_Occurred();
+        return has_declined ? call_with_copy(arguments[0], heap, item) : new_result;
     }
     int is_max;
     if (item && is_named(name, "heappush", &is_max))

@@ -26,6 +26,11 @@
  *
  * `track` visits one value, and chooses by its kind: a tuple, a container that can get a tracked class, an
  * OrderedDict, an object whose class has a shape (declared/shape.h), or any other undeclared value.
+ * A value is *undeclared* if no annotation gives its type.
+ *
+ * Four members of the log (undo_log.h) decide how much is visited. `covers_all_writes`, `keeps_graphs` and
+ * `follows_builtins` are unset only while a log with older rules is replayed. `undeclared_dict` is NULL if the app has
+ * no undeclared values.
  */
 #include "graph.h"
 #include "transaction_steps.h"
@@ -51,6 +56,7 @@ static struct shape *provisional_shape(const struct undo_log *log, PyObject *val
     return NULL;
 }
 
+/* Give a provisionally tracked container its plain class back, at a rollback or at the commit. */
 static int stop_tracking(struct change *change)
 {
     if (PyObject_TypeCheck(change->owner, table_type))
@@ -75,7 +81,7 @@ static int track_member(PyObject *member, void *context)
 }
 
 /* Track the items of any container or tuple. */
-static int track_all(struct undo_log *log, PyObject *items, size_t depth)
+static int track_items(struct undo_log *log, PyObject *items, size_t depth)
 {
     int done = 1;
     if (PyDict_Check(items)) {
@@ -84,14 +90,17 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
             done = track(log, item, depth) && (!log->keeps_graphs || track(log, key, depth));
     } else if (PyList_Check(items) || PyTuple_Check(items)) {
         for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++)
-            done = track(log, PyList_Check(items) ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at), depth);
+            done = track(log, PySequence_Fast_GET_ITEM(items, at), depth);
     } else if (is_tracked(items) && shape_of(items)->kind == DEQUE) {
         PyObject *new_items = PySequence_List(items);
-        done = new_items && track_all(log, new_items, depth);
+        done = new_items && track_items(log, new_items, depth);
         Py_XDECREF(new_items);
     } else if (PyAnySet_Check(items)) {
-        done = !log->undeclared_dict || !PySet_Type.tp_traverse(items, track_member, &(struct member_visit){log, depth});
-    } else {
+        if (log->undeclared_dict) {
+            struct member_visit visit = {log, depth};
+            done = PySet_Type.tp_traverse(items, track_member, &visit) == 0;
+        }
+    } else { /* a Table */
         const struct hash_table *table = items_of(items);
         for (uint32_t at = table->first; done && at < table->end; at++)
             done = track(log, object_in(table->records[at].value), depth);
@@ -103,16 +112,21 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
  * If too many are held, the oldest is dropped. */
 static void hold(struct undo_log *log, PyObject *container, size_t tracked_at, Py_ssize_t references)
 {
-    if (log->held_count == HELD_MAX)
-        memmove(log->held, log->held + 1, --log->held_count * sizeof *log->held);
-    log->held[log->held_count++] = (struct held){container, tracked_at, references, PyObject_Size(container), 0};
+    if (log->held_count == HELD_MAX) {
+        log->held_count--;
+        memmove(log->held, log->held + 1, log->held_count * sizeof *log->held);
+    }
+    log->held[log->held_count++] =
+        (struct held){.container = container, .tracked_at = tracked_at, .references = references, .length = PyObject_Size(container)};
 }
 
-/* The objects of graphs. These may form cycles, so each gets the owner number PROVISIONAL once it has been visited. */
+/* The objects of graphs. These may form cycles, so a visit has to mark them. An object in the state has an *owner
+ * number*, which stands for its actor (owners.h). A visited new object gets the special number PROVISIONAL, and `track`
+ * stops at anything that has a number. */
 
-static PyObject *too_deep; /* a list of values that `track_provisionally` has yet to visit, or NULL */
+static PyObject *too_deep; /* a list of values that `track_too_deep` has yet to visit, or NULL */
 
-static int end_provision(struct change *change)
+static int unmark(struct change *change)
 {
     if (PyDict_Check(change->owner))
         watch_dict(change->owner, 0);
@@ -120,17 +134,18 @@ static int end_provision(struct change *change)
     return 1;
 }
 
-static int undo_provision(struct change *change)
+/* `log_uncounted` has put the address of the log into the change's `at`. */
+static int undo_marking(struct change *change)
 {
     ((struct undo_log *)change->at)->uncounted--;
-    return end_provision(change);
+    return unmark(change);
 }
 
 /* Give an object the number PROVISIONAL until the transaction ends. If it is a dict, its writes are watched. */
-static int provide(struct undo_log *log, PyObject *object)
+static int mark_provisional(struct undo_log *log, PyObject *object)
 {
-    static const struct change_kind provided = {.undo = undo_provision, .finish = end_provision};
-    if (!log_uncounted(log, &provided, object))
+    static const struct change_kind marked = {.undo = undo_marking, .finish = unmark};
+    if (!log_uncounted(log, &marked, object))
         return 0;
     if (PyDict_Check(object))
         watch_dict(object, PROVISIONAL);
@@ -191,7 +206,7 @@ static int track_ordered(struct undo_log *log, PyObject *ordered, size_t depth)
     for (Py_ssize_t at = 0; log->new_orders && at < Py_SIZE(log->new_orders); at++)
         if (PyList_GET_ITEM(log->new_orders, at) == ordered)
             return 1;
-    return log->new_orders && PyList_Append(log->new_orders, ordered) == 0 && track_all(log, ordered, depth);
+    return log->new_orders && PyList_Append(log->new_orders, ordered) == 0 && track_items(log, ordered, depth);
 }
 
 /* Track the fields, attributes and entries of an object. An object that may be part of a cycle first gets the
@@ -199,39 +214,47 @@ static int track_ordered(struct undo_log *log, PyObject *ordered, size_t depth)
 static int track_object(struct undo_log *log, const struct shape *shape, PyObject *object, size_t depth)
 {
     int may_recur = shape->flags & IS_RECURSIVE || depth == RECURSION_MAX;
-    if (log->keeps_graphs && may_recur && !provide(log, object))
+    if (log->keeps_graphs && may_recur && !mark_provisional(log, object))
         return 0;
     for (Py_ssize_t at = 0; at < shape->count; at++)
         if (!track(log, get_field(object, &shape->parts[at]), depth))
             return 0;
     PyObject *attributes = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL;
-    if (attributes && !owner_number(attributes) && !(provide(log, attributes) && track_all(log, attributes, depth)))
-        return 0;
-    return !(shape->traits & HAS_ENTRIES) || track_all(log, object, depth);
+    if (attributes && !owner_number(attributes)) {
+        if (!mark_provisional(log, attributes) || !track_items(log, attributes, depth))
+            return 0;
+    }
+    /* An object has entries if its class derives from dict. */
+    return !(shape->traits & HAS_ENTRIES) || track_items(log, object, depth);
 }
 
-/* Track the parts of a value that will get a stand-in at the commit, such as the arguments of a partial. A new
- * `count` or Random has its state in C, and cannot be set back, so it skips the numbers that a failed call has
- * drawn. */
-static int track_original(struct undo_log *log, PyObject *original, size_t depth)
+/* Track the parts of a value that the commit will replace by a *stand-in*, an equivalent object of one of our classes
+ * (stand_ins.py). An example is a `functools.partial`, whose parts are its arguments. A temporary stand-in is made
+ * here to get at those parts.
+ *
+ * A new `itertools.count` or Random has its state in C, and cannot be set back. So after a rollback it skips the
+ * numbers that the failed call has drawn. */
+static int track_parts_of_stand_in(struct undo_log *log, PyObject *original, size_t depth)
 {
-    if (PyFunction_Check(original) && !provide(log, original)) /* a closure may hold itself */
+    if (PyFunction_Check(original) && !mark_provisional(log, original)) /* a closure may hold itself */
         return 0;
     PyObject *new_object = new_stand_in(original);
-    int done = new_object ? track_all(log, attributes_of(new_object), depth) : ignore_wrong_value();
+    int done = new_object ? track_items(log, attributes_of(new_object), depth) : ignore_wrong_value();
     Py_XDECREF(new_object);
     return done;
 }
 
+/* Track any other undeclared value: a frozenset, a buffer such as a bytearray, a value that gets a stand-in, a bound
+ * method, or an object. The writes to a buffer are found later by comparing it, which `cover_buffer` arranges. */
 static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
 {
     if (PyFrozenSet_CheckExact(value))
-        return track_all(log, value, depth);
+        return track_items(log, value, depth);
     const struct shape *shape = undeclared_shape_of(log->undeclared_dict->parts[0].shape, value);
     if (!shape && is_buffer(value))
         return !log->follows_builtins || cover_buffer(value);
     if (!shape && has_stand_in(value) && (log->follows_builtins || !PyFunction_Check(value)))
-        return track_original(log, value, depth);
+        return track_parts_of_stand_in(log, value, depth);
     if (shape && shape->kind == METHOD)
         return track(log, bound_object(value), depth);
     return !shape || shape->kind != OBJECT || track_object(log, shape, value, depth);
@@ -240,7 +263,10 @@ static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
 /* Any value */
 
 /* Track one value and all that it leads to, unless it is in the state or was visited already. `depth` is 0 for a
- * value that a change holds. */
+ * value that a change holds.
+ *
+ * `kind_of` is nonzero for a scalar, and a value with an owner number is in the state or was visited. A container
+ * that is tracked already has no provisional shape, since its class is no longer the plain one. */
 static int track(struct undo_log *log, PyObject *value, size_t depth)
 {
     static const struct change_kind tracked = {.undo = stop_tracking, .finish = stop_tracking};
@@ -251,12 +277,13 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             too_deep = PyList_New(0);
         return too_deep && PyList_Append(too_deep, value) == 0;
     }
-    if (++depth > DEPTH_MAX) {
+    depth++;
+    if (depth > DEPTH_MAX) {
         PyErr_Format(PyExc_OverflowError, "the state is nested more than %d levels deep, or holds itself", DEPTH_MAX);
         return 0;
     }
     if (PyTuple_Check(value))
-        return track_all(log, value, depth);
+        return track_items(log, value, depth);
     int is_table = PyObject_TypeCheck(value, table_type) && !((struct table *)value)->shape;
     struct shape *shape = is_table ? provisional_table : provisional_shape(log, value);
     if (shape) {
@@ -266,12 +293,13 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             set_table_shape(value, shape);
         else
             set_class(value, shape->tracked);
-        /* The expected references are from its slot and from this change. Unless it is nested, the change that
-         * wrote it has a third. */
+        /* Two references to the container are explained: one from where it is stored, and one from the change just
+         * logged. Unless it is nested in another new value, the change that stored it has a third. */
         Py_ssize_t references = depth == 1 ? 3 : 2;
         size_t tracked_at = log->count - 1;
-        if (!track_all(log, value, depth))
+        if (!track_items(log, value, depth))
             return 0;
+        /* A subclass of dict may be a defaultdict, whose factory may lead to further values. */
         int may_have_factory = log->follows_builtins && log->undeclared_dict && shape->kind == DICT && shape->type != &PyDict_Type;
         if (may_have_factory && !track(log, factory_of(value), depth))
             return 0;
@@ -287,6 +315,8 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
     return !log->undeclared_dict || track_undeclared(log, value, depth);
 }
 
+/* Visit the values that were put off, and drop their list. `done` is the result so far: if it is 0, they are only
+ * dropped. The list may grow during the loop. */
 static int track_too_deep(struct undo_log *log, int done)
 {
     for (Py_ssize_t at = 0; done && too_deep && at < Py_SIZE(too_deep); at++)
@@ -297,8 +327,9 @@ static int track_too_deep(struct undo_log *log, int done)
 
 int track_provisionally(struct undo_log *log, PyObject *value) { return track_too_deep(log, track(log, value, 1)); }
 
-int watch_provisionally(struct undo_log *log, PyObject *dict) { return track_too_deep(log, provide(log, dict) && track_all(log, dict, 1)); }
+int watch_provisionally(struct undo_log *log, PyObject *dict) { return track_too_deep(log, mark_provisional(log, dict) && track_items(log, dict, 1)); }
 
+/* Return an empty dict that logs its writes and takes any value. */
 PyObject *new_logged_dict(void)
 {
     PyObject *new_dict = PyDict_New();
@@ -328,7 +359,8 @@ static int revisit_held(struct undo_log *log)
     }
     for (const struct held *held = before; held < before + count; held++) {
         Py_ssize_t length = PyObject_Size(held->container);
-        if ((length <= SMALL_MAX || (length != held->length && !held->was_written)) && !track_all(log, held->container, 1))
+        int has_unlogged_resize = length != held->length && !held->was_written;
+        if ((length <= SMALL_MAX || has_unlogged_resize) && !track_items(log, held->container, 1))
             return 0;
     }
     return 1;
@@ -337,16 +369,21 @@ static int revisit_held(struct undo_log *log)
 int track_new_containers(struct undo_log *log)
 {
     int done = !log->held_count || revisit_held(log);
-    Py_ssize_t orders = log->new_orders ? Py_SIZE(log->new_orders) : 0;
-    for (Py_ssize_t at = 0; done && at < orders; at++)
-        done = track_all(log, PyList_GET_ITEM(log->new_orders, at), 1);
+    Py_ssize_t ordered_dicts_count = log->new_orders ? Py_SIZE(log->new_orders) : 0;
+    for (Py_ssize_t at = 0; done && at < ordered_dicts_count; at++)
+        done = track_items(log, PyList_GET_ITEM(log->new_orders, at), 1);
+    /* `covered` is the first change that no savepoint has visited. Tracking may reallocate the log, so the value and
+     * the key are both read from the change first. */
     while (done && log->covered < log->count) {
         const struct change *change = &log->changes[log->covered];
-        PyObject *value = change->value, *key = log->undeclared_dict && change->is_pending ? change->key : NULL;
+        PyObject *value = change->value;
+        PyObject *key = log->undeclared_dict && change->is_pending ? change->key : NULL;
         done = track(log, value, 0) && track(log, key, 1);
-        log->covered += done;
+        if (done)
+            log->covered++;
     }
-    done = too_deep ? track_too_deep(log, done) : done;
+    if (too_deep)
+        done = track_too_deep(log, done);
     return done && log_buffer_changes(log);
 }
 
@@ -376,17 +413,23 @@ static PyObject *undo_since(PyObject *module, PyObject *mark)
     Py_RETURN_NONE;
 }
 
+/* Register the provisional shape for one class of containers, in place of any earlier shape for that class. */
 static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
 {
     (void)module;
-    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL, **slot = provisional;
+    struct shape *given = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL;
+    struct shape **slot = provisional;
     while (given && *slot && (*slot)->type != given->type)
         slot++;
-    if (!given || (given->kind != TABLE && (!given->tracked || slot == provisional + PROVISIONAL_MAX)))
+    int has_room = slot != provisional + PROVISIONAL_MAX;
+    int is_usable = given && (given->kind == TABLE || (given->tracked && has_room));
+    if (!is_usable)
         return PyErr_Format(PyExc_TypeError, "it takes the shape of a mutable container");
     if (given->kind == DEQUE)
         deque_type = given->type;
-    *(given->kind == TABLE ? &provisional_table : slot) = (struct shape *)Py_NewRef(shape);
+    if (given->kind == TABLE)
+        slot = &provisional_table;
+    *slot = (struct shape *)Py_NewRef(shape);
     Py_RETURN_NONE;
 }
 

@@ -47,6 +47,8 @@ class _Order:
 
 def least(members: set[Any]) -> Any:
     """Return the least member of a set that is not empty. The caller must remove it."""
+    # LOCAL_ORDERS lists the sets for which the transaction keeps an order of its own
+    # (codec/local_sets.py).
     if (
         len(members) <= SMALL_SET
         or _may_hold_objects(members)
@@ -76,8 +78,11 @@ def _may_hold_objects(members: set[Any]) -> bool:
 def _order_of(members: set[Any]) -> _Order:
     """Return a set's sorted list, after bringing it up to date. Raises TypeError if the members
     have no order."""
+    # The entry is a pair: the members that the set has gained since the last call, and the order.
     known = _native.POP_ORDERS.pop(id(members), None)
     added, order = known or (list[Any](), None)
+    # Sort from scratch if there is no list, if many members are new, or if over half of the list
+    # has left the set.
     if (
         order is None
         or len(added) > len(members) // SORT_AGAIN_SHARE + 1

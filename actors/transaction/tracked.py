@@ -5,8 +5,9 @@ implements its basic operations, such as `append` and `del`. Every other method 
 has to be replaced too, since the inherited one would bypass the log. They are written here in
 terms of the basic operations: `clear` is `del self[:]`.
 
-The classes below are never instantiated. C creates a tracked class for each shape, and
-`complete` copies their methods into it.
+The classes below are never instantiated. C creates a tracked class for each *shape*, which is a
+type such as `list[Order]`, and `complete` copies the methods of these classes into it. A tracked
+container's `__class__` gives the built-in class.
 
 Each method reads its arguments when the built-in one does, and if it fails halfway, leaves the
 same partial result. tests/actors/transaction/test_builtin_methods.py compares them. Before the
@@ -50,11 +51,9 @@ class _Any:
             return set, ([*items],)
         # The tuples are pickle's: (class, arguments, state, items of a list, entries of a dict).
         # The copy has to exist before its items, which may lead back to it.
-        return (
-            (list, (), None, iter(items))
-            if plain is list
-            else (dict, (), None, None, iter(items.items()))
-        )
+        if plain is list:
+            return list, (), None, iter(items)
+        return dict, (), None, None, iter(items.items())
 
     def __copy__(self: Any) -> Any:
         return self.copy()
@@ -149,14 +148,18 @@ class _Set(set[Any]):
         self.difference_update(self)
 
     def update(self, *others: Iterable[Any]) -> None:
-        is_lazy = RUNNING_ENTRY.rules.builtins_followed
-        for member in chain.from_iterable(map(_to_add, others)) if is_lazy else _members_of(others):
+        if RUNNING_ENTRY.rules.builtins_followed:
+            # Like the built-in method, add each member before reading the next.
+            members = chain.from_iterable(map(_to_add, others))
+        else:
+            members = _members_of(others)
+        for member in members:
             self.add(member)
 
     def difference_update(self, *others: Iterable[Any]) -> None:
-        for other in (
-            others if RUNNING_ENTRY.rules.builtins_followed else [set[Any]().union(*others)]
-        ):
+        if not RUNNING_ENTRY.rules.builtins_followed:
+            others = (set[Any]().union(*others),)
+        for other in others:
             is_set = isinstance(other, set | frozenset)
             for member in _native.unsorted_members(other) if is_set else other:
                 if isinstance(member, set):
@@ -169,31 +172,33 @@ class _Set(set[Any]):
 
     def symmetric_difference_update(self, other: Iterable[Any], /) -> None:
         for member in _members_of([other]):
-            (self.discard if member in self else self.add)(member)
+            if member in self:
+                self.discard(member)
+            else:
+                self.add(member)
 
     def __repr__(self) -> str:
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
 
 
 def _to_add(other: Iterable[Any]) -> Iterable[Any]:
-    """Return the members to add to a set. Another set is sorted only if the receiver may keep the
-    order of insertion."""
+    """Return the members to add to a set.
+
+    A handler's loop over a set sorts it first. That effort is needed here only if the receiver may
+    keep the order of insertion, which only the sets of an app with undeclared values do.
+    """
     is_set = isinstance(other, set | frozenset)
-    return (
-        _native.unsorted_members(other)
-        if is_set and not _native.runs_app_with_undeclared()
-        else other
-    )
+    if is_set and not _native.runs_app_with_undeclared():
+        return _native.unsorted_members(other)
+    return other
 
 
 def _members_of(others: Iterable[Iterable[Any]]) -> Iterable[Any]:
     """Return the members of all iterables, each once. An app with undeclared values gets them in
     their order, which its sets may keep."""
-    return (
-        dict.fromkeys(chain(*others))
-        if _native.runs_app_with_undeclared()
-        else set[Any]().union(*others)
-    )
+    if _native.runs_app_with_undeclared():
+        return dict.fromkeys(chain(*others))
+    return set[Any]().union(*others)
 
 
 def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:
@@ -209,21 +214,27 @@ def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:
 
 
 def _keeping_order(name: str) -> Callable[..., Any]:
-    """Wrap a method that makes a new set, so that the result inherits the order of a stored set."""
-    method, only_removes = getattr(set, name), name in ("__and__", "intersection")
+    """Wrap a method that makes a new set, so that the result inherits the order of a stored set.
+
+    The result is a plain set outside of the state, for which the transaction keeps a *local order*
+    (codec/local_sets.py). The stored set's members come first, and then those of each argument
+    that has an order of its own.
+    """
+    method = getattr(set, name)
+    is_intersection = name in ("__and__", "intersection")
 
     def make(self: set[Any], /, *others: Any, **named: Any) -> Any:
         result = method(self, *others, **named)  # It raises the built-in error for a keyword.
         order = _native.known_order(self)
         if type(result) is not set or order is None or not _native.keeps_local_orders():
             return result
-        if only_removes:  # The result may be far smaller than the stored set.
+        if is_intersection:  # The result may be far smaller than the stored set.
             members = _native.unsorted_members(result)
             members.sort(key=partial(_native.position_in_order, order))
             return local_sets.inherit(result, members)
-        adds = name not in ("__sub__", "difference")
-        listed = (each for each in others if adds and _has_order(each))
-        return local_sets.inherit(result, [*chain(order, *listed)])
+        adds_members = name not in ("__sub__", "difference")
+        ordered_others = (other for other in others if adds_members and _has_order(other))
+        return local_sets.inherit(result, [*chain(order, *ordered_others)])
 
     return make
 
@@ -289,5 +300,7 @@ def _intercept(function: object, substitute: Callable[..., Any]) -> None:
 
 
 def _set_decimal_context(original: Callable[[Any], None], context: object) -> None:
+    """Do what `decimal.setcontext` does, but only until the transaction ends: the log restores the
+    present context at a rollback, and at the commit too."""
     _native.on_rollback(original, cast(object, decimal.getcontext()), True)
     original(context)

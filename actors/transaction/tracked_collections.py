@@ -22,7 +22,8 @@ from ..protocol.signatures import signature_of
 from ..undeclared.tracking.bare_values import refuse_attributes
 
 NEW_COUNTERS: set[type | None] = {Counter}
-"""The classes of a Counter that no commit has stored yet. shapes.py adds the one of savepoint.c."""
+"""The classes of a Counter that no commit has stored yet. shapes.py adds the class that savepoint.c
+gives a new Counter for the rest of its transaction."""
 
 
 def reduced(self: Any, protocol: int) -> Any:
@@ -49,6 +50,10 @@ class Deque(deque[Any]):
     if TYPE_CHECKING:
 
         def _splice(self, at: int, removed: int, items: list[Any], /) -> None: ...
+
+    # The next four methods do nothing. When one of its own methods gets wrong arguments,
+    # tracked_deque.c passes them here, so that Python words the TypeError. `signature_of` sets the
+    # name that the error shows.
 
     @signature_of("Deque.append")
     def _append_signature(self, item: Any, /) -> None: ...
@@ -94,7 +99,9 @@ class Deque(deque[Any]):
             at = index(at)  # A deque refuses a bad index first.
         if self._excess(1):
             raise IndexError("deque already at its maximum size")
-        self._splice(slice(index(at), None).indices(len(self))[0], 0, [item])
+        # A slice resolves a negative index, and clamps one that is out of range, as `insert` does.
+        position, _, _ = slice(index(at), None).indices(len(self))
+        self._splice(position, 0, [item])
 
     def remove(self, value: Any, /) -> None:
         try:
@@ -165,7 +172,7 @@ class DefaultDict(defaultdict[Any, Any]):
         if self.default_factory is None:
             raise KeyError(key)
         value = self.default_factory()
-        if _native.defer_default(self, key, value):
+        if _native.defer_default(self, key, value):  # A query must not store the default.
             return value
         return self.setdefault(key, value)
 

@@ -9,12 +9,17 @@
  *
  * Invariant: a splice never exceeds the deque's `maxlen`, which would drop items without logging them. The methods
  * evict first.
+ *
+ * A splice is logged as a `struct change` with the index in `at`, the counts in `removed` and `added`, and a list of
+ * the removed items in `old`. If the new items need a check, a second change, a *range*, tells the commit where they
+ * are. The commit checks them against their declared type, and *adopts* them: it makes them a part of the state, whose
+ * later writes are logged. `active_log` is NULL outside of a transaction, and nothing is logged then.
  */
 #include "tracked.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
-/* `slice_of` reads up to this many items, or up to this fraction of the deque, by index. */
+/* `slice_of` reads a slice by index if it has at most INDEXED_MAX items, or at most 1 / INDEXED_MAX of the deque's. */
 enum { INDEXED_MAX = 64 };
 
 /* The methods of a plain deque, and the descriptor of its maxlen. */
@@ -50,7 +55,7 @@ static int rotate(PyObject *deque, Py_ssize_t steps)
 }
 
 /* Make a splice without logging it. `items` is a list of the new items. */
-static int replace(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
+static int splice_unlogged(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
 {
     if (removed == 1 && Py_SIZE(items) == 1) { /* unlike a rotation, an assignment lets a loop over the deque go on */
         PyTypeObject *class = is_tracked(deque) ? shape_of(deque)->type : Py_TYPE(deque);
@@ -69,14 +74,17 @@ static int replace(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject 
  * toward its middle, so a long slice is cut from a copy of the whole deque. */
 static PyObject *slice_of(PyObject *deque, Py_ssize_t at, Py_ssize_t count)
 {
-    count = at >= Py_SIZE(deque) ? 0 : count < Py_SIZE(deque) - at ? count : Py_SIZE(deque) - at;
-    PyObject *new_items = count > INDEXED_MAX && count > Py_SIZE(deque) / INDEXED_MAX ? PySequence_List(deque) : NULL;
-    if (new_items || PyErr_Occurred()) {
-        PyObject *new_slice = new_items ? PyList_GetSlice(new_items, at, at + count) : NULL;
-        Py_XDECREF(new_items);
+    count = at >= Py_SIZE(deque) ? 0 : Py_MIN(count, Py_SIZE(deque) - at);
+    int is_long = count > INDEXED_MAX && count > Py_SIZE(deque) / INDEXED_MAX;
+    PyObject *new_copy = is_long ? PySequence_List(deque) : NULL;
+    if (new_copy) {
+        PyObject *new_slice = PyList_GetSlice(new_copy, at, at + count);
+        Py_DECREF(new_copy);
         return new_slice;
     }
-    new_items = PyList_New(count);
+    if (PyErr_Occurred())
+        return NULL;
+    PyObject *new_items = PyList_New(count);
     for (Py_ssize_t item = 0; new_items && item < count; item++) {
         PyObject *new_item = PySequence_GetItem(deque, at + item);
         if (!new_item || PyList_SetItem(new_items, item, new_item) < 0)
@@ -89,16 +97,20 @@ static PyObject *slice_of(PyObject *deque, Py_ssize_t at, Py_ssize_t count)
  * so the deque must not hold them meanwhile. */
 int adopt_deque_items(const struct shape *declared, PyObject *deque, Py_ssize_t at, Py_ssize_t count, size_t depth)
 {
-    PyObject *new_items = slice_of(deque, at, count), *new_none = PyList_New(0);
-    int done = new_items && new_none &&
-               (!Py_SIZE(new_items) || (replace(deque, at, Py_SIZE(new_items), new_none) &&
-                                        adopt_items(declared, new_items, 0, PY_SSIZE_T_MAX, depth) && replace(deque, at, 0, new_items)));
+    PyObject *new_items = slice_of(deque, at, count);
+    PyObject *new_empty_list = PyList_New(0);
+    int done = new_items && new_empty_list;
+    if (done && Py_SIZE(new_items)) {
+        done = splice_unlogged(deque, at, Py_SIZE(new_items), new_empty_list);
+        done = done && adopt_items(declared, new_items, 0, PY_SSIZE_T_MAX, depth);
+        done = done && splice_unlogged(deque, at, 0, new_items);
+    }
     Py_XDECREF(new_items);
-    Py_XDECREF(new_none);
+    Py_XDECREF(new_empty_list);
     return done;
 }
 
-static int undo_splice(struct change *change) { return replace(change->owner, change->at, change->added, change->old); }
+static int undo_splice(struct change *change) { return splice_unlogged(change->owner, change->at, change->added, change->old); }
 
 static int check_range(struct check *check, struct change *change)
 {
@@ -123,7 +135,7 @@ const struct splice_kinds deque_kinds = {
     .range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range},
 };
 
-/* `items` is a list, or NULL. */
+/* Log a splice that is about to be made. `items` is a list of the new items, or NULL if there are none. */
 static int log_deque_splice(struct undo_log *log, PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject *items)
 {
     PyObject *new_old = slice_of(deque, at, removed);
@@ -138,9 +150,11 @@ static PyObject *deque_splice(PyObject *self, PyObject *arguments)
         return NULL;
     if (at < 0 || removed < 0 || removed > Py_SIZE(self) - at)
         return PyErr_Format(PyExc_IndexError, "deque index out of range");
-    int done = (!removed && !Py_SIZE(items)) ||
-               ((!active_log || log_deque_splice(active_log, self, at, removed, items)) && replace(self, at, removed, items));
-    return done ? Py_NewRef(Py_None) : NULL;
+    if (!removed && !Py_SIZE(items))
+        Py_RETURN_NONE;
+    if (active_log && !log_deque_splice(active_log, self, at, removed, items))
+        return NULL;
+    return splice_unlogged(self, at, removed, items) ? Py_NewRef(Py_None) : NULL;
 }
 
 /* The two ends */
@@ -152,12 +166,14 @@ static PyObject *pop_at(PyObject *self, int is_left)
     return PyObject_Vectorcall(is_left ? plain_popleft : plain_pop, &self, 1, NULL);
 }
 
-/* Negative: an exception is set. */
+/* Return whether a deque has reached its maxlen. Returns -1 with an exception. */
 static int is_full(PyObject *deque)
 {
     PyObject *new_maxlen = Py_TYPE(plain_maxlen)->tp_descr_get(plain_maxlen, deque, NULL);
-    int result = new_maxlen ? new_maxlen != Py_None && PyLong_AsSsize_t(new_maxlen) == Py_SIZE(deque) : -1;
-    Py_XDECREF(new_maxlen);
+    if (!new_maxlen)
+        return -1;
+    int result = new_maxlen != Py_None && PyLong_AsSsize_t(new_maxlen) == Py_SIZE(deque);
+    Py_DECREF(new_maxlen);
     return result;
 }
 
@@ -190,6 +206,8 @@ static PyObject *append_at(PyObject *self, PyObject *item, int is_left)
     return call_plain(self, is_left ? plain_appendleft : plain_append, item) ? Py_NewRef(Py_None) : NULL;
 }
 
+/* Raise the TypeError for a call with wrong arguments. `signature` names an empty Python method with the same
+ * parameters (tracked_collections.py). Passing the arguments to that method makes Python word the error. */
 PyObject *refuse_arguments(PyObject *self, const char *signature, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     PyObject *new_method = PyObject_GetAttrString(self, signature);

@@ -28,6 +28,16 @@
  * A key's *rank* is its index among the dict's keys. Its *position* is its index in the dict's memory, where the
  * holes count too. A change is *pending* if the commit has to check and adopt what it wrote, and a value is *settled*
  * if it needs neither. Of a dict's shape (declared/shape.h), `parts[0]` describes the keys and `parts[1]` the values.
+ * A dict is *limited* if it has a constraint or a limit on its length, so that even a removal needs a check.
+ * `kind_of` is nonzero for a scalar, such as an int or a str. A variable named `new_...` owns a reference.
+ *
+ * The file has four parts:
+ *
+ * 1. Key orders: starting, using and dropping them.
+ * 2. Changes: how a write, a deletion and a `clear` are undone, checked and adopted, and then how they are logged.
+ * 3. Watched dicts: `log_dict_event` logs what CPython's dict watcher announces. CPython then makes the write.
+ * 4. Methods: those of a tracked dict, which log each write and then make it. `note_lookup` (used_items.h) records
+ *    which items the running command has used.
  */
 #include "graph.h"
 #include "type_object.h"
@@ -77,9 +87,10 @@ void forget_key_order(PyObject *dict)
 int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement)
 {
     PyObject *new_value = Py_XNewRef(PyDict_GetItemWithError(dict, key));
-    int done = new_value ? PyDict_DelItem(dict, key) == 0 && PyDict_SetItem(dict, replacement, new_value) == 0
-                         : !PyErr_Occurred();
-    Py_XDECREF(new_value);
+    if (!new_value)
+        return !PyErr_Occurred();
+    int done = PyDict_DelItem(dict, key) == 0 && PyDict_SetItem(dict, replacement, new_value) == 0;
+    Py_DECREF(new_value);
     return done;
 }
 
@@ -106,11 +117,14 @@ static int reorder(PyObject *dict)
     /* Move the entries out, newest first. `new_items` gets each value, followed by its key. */
     for (Py_ssize_t at = Py_SIZE(new_keys) - 1; done && at >= 0 && PyDict_Size(dict); at--) {
         PyObject *key = PyTuple_GetItem(new_keys, at), *value = PyDict_GetItemWithError(dict, key);
-        done = value ? PyList_Append(new_items, value) == 0 && PyList_Append(new_items, key) == 0 && PyDict_DelItem(dict, key) == 0
-                     : !PyErr_Occurred();
+        if (value)
+            done = PyList_Append(new_items, value) == 0 && PyList_Append(new_items, key) == 0 && PyDict_DelItem(dict, key) == 0;
+        else /* the key was deleted, or a later occurrence of it has moved it out already */
+            done = !PyErr_Occurred();
     }
     if (done && !PyDict_Size(dict))
         PyDict_Clear(dict); /* frees the positions of the deleted keys */
+    /* Put the entries back, oldest first, by reading the pairs from the end. */
     for (Py_ssize_t at = done ? Py_SIZE(new_items) - 1 : 0; done && at > 0; at -= 2)
         done = PyDict_SetItem(dict, PyList_GetItem(new_items, at), PyList_GetItem(new_items, at - 1)) == 0;
     Py_XDECREF(new_items);
@@ -172,7 +186,9 @@ static int start_key_order(struct undo_log *log, PyObject *dict)
     if (change && hash_table_append(&key_orders, &key, (uintptr_t)new_keys))
         return 1;
     Py_DECREF(new_keys);
-    return change && PyErr_NoMemory();
+    if (change) /* so it is the hash table that has failed, and no exception is set yet */
+        PyErr_NoMemory();
+    return 0;
 }
 
 /* After a commit, drop a key order of which more than half is out of date. The dict is compacted then, so that its
@@ -195,6 +211,8 @@ static int limit_key_order(struct change *change)
 
 /* Changes */
 
+/* Restore a key's former value. If the key was new, it is the newest by now, since changes are undone newest first.
+ * So remove it from the dict, and from the end of the key order. */
 static int undo_write(struct change *change)
 {
     if (change->old)
@@ -206,21 +224,27 @@ static int undo_write(struct change *change)
     return !keys || PyList_SetSlice(keys, Py_SIZE(keys) - 1, Py_SIZE(keys), NULL) == 0;
 }
 
+/* Check the value that the changed key has by now, then the key itself if it is new, and then the dict as a whole.
+ * After a deletion or a `clear`, there may be only the whole to check. */
 static int check_entry(struct check *check, struct change *change)
 {
     if (!is_tracked(change->owner) && !is_actors(owner_number(change->owner)))
         return 1; /* its object is new, and is checked whole by the write that has stored it */
     const struct shape *shape = dict_shape(check->log, change->owner);
     PyObject *value = change->key ? PyDict_GetItemWithError(change->owner, change->key) : NULL;
-    if (value && PyDict_CheckExact(change->owner) && !PyUnicode_CheckExact(change->key)) {
-        PyErr_SetNone(PyExc_TypeError); /* the key is no attribute name; a later check of the whole actor words the error */
-        return 0;
+    if (value) {
+        int is_instance_dict = PyDict_CheckExact(change->owner); /* it has no tracked class, so it is an object's __dict__ */
+        if (is_instance_dict && !PyUnicode_CheckExact(change->key)) {
+            PyErr_SetNone(PyExc_TypeError); /* the key is no attribute name; a later check of the whole actor words the error */
+            return 0;
+        }
+        if (!check_value(check, value_location(shape, change->key), value, 0))
+            return 0;
+        if (change->added && !check_value(check, shape->parts[0].shape, change->key, 0))
+            return 0;
+        if (!change->added && shape->traits & IS_UNDECLARED && is_plain_leaf(shape->parts[1].shape, value))
+            change->is_pending = 0; /* neither the key nor the value needs adopting */
     }
-    if (value && !(check_value(check, value_location(shape, change->key), value, 0) &&
-                   (!change->added || check_value(check, shape->parts[0].shape, change->key, 0))))
-        return 0;
-    if (value && !change->added && shape->traits & IS_UNDECLARED && is_plain_leaf(shape->parts[1].shape, value))
-        change->is_pending = 0; /* there is nothing to place or to adopt */
     return !PyErr_Occurred() && check_container(check, shape, change->owner);
 }
 
@@ -228,27 +252,35 @@ static int check_entry(struct check *check, struct change *change)
  * They are popped and inserted again. */
 static int replace_key(PyObject *dict, PyObject *key, PyObject *replacement)
 {
-    PyObject *new_later = PyList_New(0), *new_item = NULL;
-    int is_found = 0;
+    PyObject *new_popped = PyList_New(0); /* the popped (key, value) pairs, newest first; the last is that of `key` */
+    int is_found = 0;                     /* -1 with an exception */
     forget_key_order(dict);
-    while (new_later && !is_found && (new_item = PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "O", dict))) {
+    while (new_popped && !is_found) {
+        PyObject *new_item = PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "O", dict);
+        if (!new_item)
+            break;
         is_found = PyObject_RichCompareBool(PyTuple_GetItem(new_item, 0), key, Py_EQ);
-        if (is_found < 0 || PyList_Append(new_later, new_item) < 0)
+        if (is_found < 0 || PyList_Append(new_popped, new_item) < 0)
             is_found = -1;
         Py_DECREF(new_item);
     }
     int done = is_found == 1;
-    for (Py_ssize_t at = done ? Py_SIZE(new_later) - 1 : -1; done && at >= 0; at--) {
-        PyObject *item = PyList_GetItem(new_later, at);
-        done = PyDict_SetItem(dict, at == Py_SIZE(new_later) - 1 ? replacement : PyTuple_GetItem(item, 0), PyTuple_GetItem(item, 1)) == 0;
+    Py_ssize_t last = done ? Py_SIZE(new_popped) - 1 : -1;
+    for (Py_ssize_t at = last; done && at >= 0; at--) {
+        PyObject *item = PyList_GetItem(new_popped, at);
+        PyObject *inserted_key = at == last ? replacement : PyTuple_GetItem(item, 0);
+        done = PyDict_SetItem(dict, inserted_key, PyTuple_GetItem(item, 1)) == 0;
     }
-    Py_XDECREF(new_later);
+    Py_XDECREF(new_popped);
     return done;
 }
 
+/* Adopt the value of a changed key, and the key too if it is new. Adopting a key may convert it, and the converted
+ * key then replaces it. The change of a `clear` has no key, and nothing to adopt. */
 static int adopt_written(struct undo_log *log, struct change *change)
 {
-    if (adoption.owner) /* adopt_graph.c adopts a graph's keys later */
+    /* `adoption.owner` is set if the actor is a graph of objects, whose keys adopt_graph.c adopts later. */
+    if (adoption.owner)
         return !change->key || adopt_entry(value_location(dict_shape(log, change->owner), change->key), change->owner, change->key, 0);
     if (!change->key || !is_tracked(change->owner))
         return 1;
@@ -262,42 +294,68 @@ static int adopt_written(struct undo_log *log, struct change *change)
     return done && !PyErr_Occurred();
 }
 
+/* Add a dict to `*dicts`, which maps addresses to dicts, and is created here if it is NULL. */
+static int add_by_address(PyObject **dicts, PyObject *dict)
+{
+    PyObject *new_address = PyLong_FromVoidPtr(dict);
+    if (!new_address)
+        return 0;
+    if (!*dicts)
+        *dicts = PyDict_New();
+    int done = *dicts && PyDict_SetItem(*dicts, new_address, dict) == 0;
+    Py_DECREF(new_address);
+    return done;
+}
+
+/* Insert a key at this rank in a small dict: append the key, and then move the keys from that rank on behind it. */
+static int insert_at_rank(PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t rank)
+{
+    PyObject *new_keys = PyDict_Keys(dict);
+    if (!new_keys)
+        return 0;
+    int done = PyDict_SetItem(dict, key, value) == 0;
+    for (Py_ssize_t at = rank; done && at < Py_SIZE(new_keys); at++) {
+        PyObject *later_key = PyList_GetItem(new_keys, at);
+        done = move_key_to_end(dict, later_key, later_key);
+    }
+    Py_DECREF(new_keys);
+    return done;
+}
+
 /* Insert a deleted key again, and move it back to its position in one of the three ways that the top of this file
  * lists. */
 static int undo_deletion(struct change *change)
 {
-    PyObject *dict = change->owner, *new_keys = change->at >= 0 ? PyDict_Keys(dict) : NULL;
-    int done = (change->at < 0 || new_keys) && PyDict_SetItem(dict, change->key, change->old) == 0;
-    for (Py_ssize_t at = change->at; done && new_keys && at < Py_SIZE(new_keys); at++)
-        done = move_key_to_end(dict, PyList_GetItem(new_keys, at), PyList_GetItem(new_keys, at));
-    Py_XDECREF(new_keys);
-    /* A key that had a rank, or was last, is in place by now. A key that has left a hole tries to move there. */
-    if (!done || change->at > IN_KEY_ORDER || (change->at <= IN_HOLE && move_newest_to(dict, IN_HOLE - change->at)))
-        return done;
+    PyObject *dict = change->owner;
+    if (change->at >= 0)
+        return insert_at_rank(dict, change->key, change->old, change->at);
+    if (PyDict_SetItem(dict, change->key, change->old) != 0)
+        return 0;
+    if (change->at == WAS_LAST)
+        return 1;
+    if (change->at <= IN_HOLE && move_newest_to(dict, IN_HOLE - change->at))
+        return 1;
     /* The hole is gone or unknown, so the dict is reordered once all changes are undone. */
-    ((struct undo_log *)change->removed)->after_rollback = reorder_all;
-    PyObject *new_address = PyLong_FromVoidPtr(dict);
-    done = new_address && (disordered || (disordered = PyDict_New())) && PyDict_SetItem(disordered, new_address, dict) == 0;
-    Py_XDECREF(new_address);
-    return done;
+    struct undo_log *log = (struct undo_log *)change->removed;
+    log->after_rollback = reorder_all;
+    return add_by_address(&disordered, dict);
 }
 
 static int undo_clear(struct change *change) { return PyDict_Update(change->owner, change->old) == 0; }
 
 static const struct change_kind written = {.undo = undo_write, .check = check_entry, .adopt = adopt_written};
-static const struct change_kind deleted = {undo_deletion, check_entry, adopt_written, limit_key_order};
-static const struct change_kind cleared = {undo_clear, check_entry, adopt_written, limit_key_order};
+static const struct change_kind deleted = {.undo = undo_deletion, .check = check_entry, .adopt = adopt_written, .finish = limit_key_order};
+static const struct change_kind cleared = {.undo = undo_clear, .check = check_entry, .adopt = adopt_written, .finish = limit_key_order};
+
+/* The next four functions tell other files about changes. Their declarations in the headers say what they return. */
 
 PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark)
 {
     PyObject *new_dicts = NULL;
     for (const struct change *change = log->changes + mark; change < log->changes + log->count; change++) {
-        if (change->kind != &deleted && change->kind != &cleared && (change->kind != &written || change->old))
-            continue;
-        PyObject *new_address = PyLong_FromVoidPtr(change->owner);
-        int done = new_address && (new_dicts || (new_dicts = PyDict_New())) && PyDict_SetItem(new_dicts, new_address, change->owner) == 0;
-        Py_XDECREF(new_address);
-        if (!done) {
+        int adds_key = change->kind == &written && !change->old;
+        int removes_keys = change->kind == &deleted || change->kind == &cleared;
+        if ((adds_key || removes_keys) && !add_by_address(&new_dicts, change->owner)) {
             Py_XDECREF(new_dicts);
             return NULL;
         }
@@ -307,24 +365,30 @@ PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark)
 
 int is_in_key_order(const struct change *change)
 {
-    int is_listed = change->kind == &deleted ? change->at <= IN_HOLE : change->kind == &written && change->removed;
-    return is_listed && key_order_of(change->owner);
+    /* Only a deletion that has found the key's position is sure to have logged the dict's own key object. */
+    int is_listed_deletion = change->kind == &deleted && change->at <= IN_HOLE;
+    int is_listed_insertion = change->kind == &written && change->removed;
+    return (is_listed_deletion || is_listed_insertion) && key_order_of(change->owner);
 }
 
 const struct shape *shape_gaining_key(const struct undo_log *log, const struct change *change)
 {
     if (change->kind == &written)
         return dict_shape(log, change->owner);
-    return change->kind == &member_added && shape_of(change->owner)->traits & IS_UNDECLARED ? shape_of(change->owner) : NULL;
+    if (change->kind == &member_added && shape_of(change->owner)->traits & IS_UNDECLARED)
+        return shape_of(change->owner);
+    return NULL;
 }
 
 int has_only_settled_entries(const struct shape *shape, PyObject *container)
 {
+    if (shape->kind != DICT) /* any other container qualifies only while it is empty */
+        return !PyObject_Size(container);
     PyObject *key, *value;
-    for (Py_ssize_t at = 0; shape->kind == DICT && PyDict_Next(container, &at, &key, &value);)
+    for (Py_ssize_t at = 0; PyDict_Next(container, &at, &key, &value);)
         if (!is_settled(shape->parts[0].shape, key) || !is_settled(shape->parts[1].shape, value))
             return 0;
-    return shape->kind == DICT || !PyObject_Size(container);
+    return 1;
 }
 
 /* Return whether a new key of an object's __dict__ is no str, so that no snapshot could hold the object. Older rules
@@ -335,6 +399,7 @@ static int is_wrong_name(PyObject *dict, PyObject *key) { return PyDict_CheckExa
 static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
 {
     const struct shape *shape = dict_shape(log, dict);
+    /* If the hash of a new key could change while the key is in the dict, stored_keys.c has to know. */
     if (!old && may_change_as_key(log, shape->parts[0].shape, key) && !watch_new_key(log, key))
         return 0;
     struct change *change = log_change(log, &written, dict);
@@ -346,8 +411,10 @@ static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key,
     change->removed = !old && !kind_of(key) && key_order_of(dict); /* for `is_in_key_order` */
     /* The commit has work if the value needs a check or the whole dict has a constraint. A new key may also need a
      * check itself, or take the dict past a limit. */
-    if (!is_settled(value_location(shape, key), value) || shape->constraint ||
-        (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape) || is_wrong_name(dict, key))))
+    int needs_check = !is_settled(value_location(shape, key), value) || shape->constraint;
+    if (!needs_check && !old)
+        needs_check = !is_settled(shape->parts[0].shape, key) || is_limited(shape) || is_wrong_name(dict, key);
+    if (needs_check)
         set_pending(change, value);
     return 1;
 }
@@ -367,14 +434,14 @@ static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *v
     return old ? PyDict_SetItem(dict, key, value) == 0 : append_entry(dict, key, value);
 }
 
-/* Log the deletion of a key. `rank` is the change's `at`. */
-static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t rank)
+/* Log the deletion of a key. `where` becomes the change's `at`: a rank, or one of the codes at WAS_LAST. */
+static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t where)
 {
     struct change *change = log_change(log, &deleted, dict);
     if (change) {
         change->key = Py_NewRef(key);
         change->old = Py_NewRef(value);
-        change->at = rank;
+        change->at = where;
         change->removed = (Py_ssize_t)log;
         change->is_pending = is_limited(dict_shape(log, dict));
     }
@@ -386,37 +453,48 @@ static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyO
  *
  * A small dict without a key order is searched for the key's rank. Any other dict gets a key order if it has none,
  * and the change has the key's position if that can be found. */
-static int log_removal(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
+static int locate_and_log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     if (!key_order_of(dict)) {
-        PyObject *stored, *its_value;
-        Py_ssize_t position = 0, is_small = PyDict_Size(dict) <= SMALL_MAX;
-        for (Py_ssize_t rank = 0;
-             is_small && PyDict_Next(dict, &position, &stored, &its_value) && position < SPARSE_POSITIONS; rank++) {
-            int is_equal = its_value == value ? PyObject_RichCompareBool(stored, key, Py_EQ) : 0;
+        PyObject *stored_key, *stored_value;
+        Py_ssize_t position = 0;
+        int is_small = PyDict_Size(dict) <= SMALL_MAX;
+        for (Py_ssize_t rank = 0; is_small && PyDict_Next(dict, &position, &stored_key, &stored_value); rank++) {
+            if (position >= SPARSE_POSITIONS)
+                break;
+            if (stored_value != value) /* this is cheaper than comparing the keys, which may run Python code */
+                continue;
+            int is_equal = PyObject_RichCompareBool(stored_key, key, Py_EQ);
+            if (is_equal < 0)
+                return 0;
             if (is_equal)
-                return is_equal > 0 && log_deletion(log, dict, stored, value, rank);
+                return log_deletion(log, dict, stored_key, value, rank);
         }
         if (!start_key_order(log, dict))
             return 0;
     }
-    PyObject *stored = NULL;
+    PyObject *stored_key = NULL;
     Py_hash_t hash = PyObject_Hash(key);
     if (hash == -1 && !ignore_wrong_value())
         return 0;
-    Py_ssize_t position = hash == -1 ? -1 : position_of(dict, key, hash, value, &stored);
-    return position < 0 ? log_deletion(log, dict, key, value, IN_KEY_ORDER) : log_deletion(log, dict, stored, value, IN_HOLE - position);
+    Py_ssize_t position = hash == -1 ? -1 : position_of(dict, key, hash, value, &stored_key);
+    if (position < 0)
+        return log_deletion(log, dict, key, value, IN_KEY_ORDER);
+    return log_deletion(log, dict, stored_key, value, IN_HOLE - position);
 }
 
 static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
 {
     if (!active_log)
         forget_key_order(dict);
-    return (!active_log || log_removal(active_log, dict, key, value)) && PyDict_DelItem(dict, key) == 0;
+    else if (!locate_and_log_deletion(active_log, dict, key, value))
+        return 0;
+    return PyDict_DelItem(dict, key) == 0;
 }
 
 /* Watched dicts */
 
+/* Log that a watched dict is about to gain a key, and append the key to its key order. */
 static int log_addition(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     if (!log_entry(log, dict, key, NULL, value))
@@ -439,7 +517,8 @@ static int log_clearing(struct undo_log *log, PyObject *dict)
 }
 
 /* Return whether this write needs no change of its own. That holds for a scalar that is written to the same
- * attribute as the last change, as in a counting loop. */
+ * attribute as the last change, as in a counting loop. The last change must not lie before the innermost savepoint
+ * (`floor`), since a rollback to that savepoint would then miss this write. */
 static int is_repeated(const struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
     const struct change *last = log->count > log->floor && log->follows_builtins ? &log->changes[log->count - 1] : NULL;
@@ -457,7 +536,9 @@ static int log_replacement(struct undo_log *log, PyObject *dict, PyObject *key, 
     PyObject *old = PyDict_GetItemWithError(dict, key);
     if (!old)
         return !PyErr_Occurred() || ignore_wrong_value();
-    return value ? old == value || log_entry(log, dict, key, old, value) : log_removal(log, dict, key, old);
+    if (!value)
+        return locate_and_log_deletion(log, dict, key, old);
+    return old == value || log_entry(log, dict, key, old, value);
 }
 
 int log_dict_event(struct undo_log *log, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
@@ -515,6 +596,7 @@ static PyObject *dict_get(PyObject *self, PyObject *const *arguments, Py_ssize_t
     return Py_NewRef(count == 2 ? arguments[1] : Py_None);
 }
 
+/* Serve `dict[key] = value`, and with a `value` of NULL, `del dict[key]`. */
 static int dict_assign(PyObject *self, PyObject *key, PyObject *value)
 {
     PyObject *old = PyDict_GetItemWithError(self, key);
@@ -525,7 +607,8 @@ static int dict_assign(PyObject *self, PyObject *key, PyObject *value)
         Py_XDECREF(new_none);
         return new_none ? 0 : -1;
     }
-    return (value ? write_entry(self, key, old, value) : delete_entry(self, key, old)) ? 0 : -1;
+    int done = value ? write_entry(self, key, old, value) : delete_entry(self, key, old);
+    return done ? 0 : -1;
 }
 
 static PyObject *dict_setdefault(PyObject *self, PyObject *const *arguments, Py_ssize_t count)

@@ -2,7 +2,8 @@
  * them.
  *
  * The order of a plain set depends on hashes and on its history, and would differ between replicas. So a loop over a
- * tracked set follows an order of our own, which the set keeps as its note (owners.h):
+ * tracked set follows an order of our own, which the set keeps as its *note*, an object that owners.h
+ * attaches to it:
  *
  * - A declared set is looped over in sorted order. Its note is the sorted list, which is only a cache, and is
  *   dropped at the next change.
@@ -15,6 +16,10 @@
  * A set is *declared* if an annotation gives the type of its members. Each write appends a *change* to the undo log
  * (undo_log.h). A change is *pending* if the commit has to check and adopt what it wrote. That is needless for a
  * *settled* member, which is a scalar of the right type, unless the whole set has a limit (`is_limited`).
+ *
+ * The file first has the orders, then the probe that finds a set's own member, then the changes, and last `add` and
+ * `discard`. A set's *shape* (declared/shape.h) has the *location* of its members in `parts[0]`, which says what types
+ * they may have.
  */
 #include "graph.h"
 
@@ -35,8 +40,9 @@ static void update_pop_order(PyObject *set, PyObject *member)
         return;
     PyObject *type, *value, *traceback;
     PyErr_Fetch(&type, &value, &traceback);
-    PyObject *new_address = PyLong_FromVoidPtr(set), *known = new_address ? PyDict_GetItem(pop_orders, new_address) : NULL;
-    PyObject *added = known ? PyTuple_GetItem(known, 0) : NULL;
+    PyObject *new_address = PyLong_FromVoidPtr(set);
+    PyObject *pair = new_address ? PyDict_GetItem(pop_orders, new_address) : NULL;
+    PyObject *added = pair ? PyTuple_GetItem(pair, 0) : NULL;
     if (!new_address)
         PyDict_Clear(pop_orders);
     else if (added && (!member || Py_SIZE(added) > PySet_Size(set) || PyList_Append(added, member) < 0))
@@ -118,7 +124,9 @@ static PyObject *keep_sorted(PyObject *Py_UNUSED(module), PyObject *arguments)
         return NULL;
     const struct shape *location = active_log && is_tracked(set) ? shape_of(set)->parts[0].shape : NULL;
     int is_kept = location && location->kind == LOCATION && !(location->flags & IS_MUTABLE) && Py_SIZE(members) >= SORTED_KEPT_MIN;
-    return !is_kept || set_note(set, Py_NewRef(members)) ? Py_NewRef(Py_None) : NULL;
+    if (is_kept && !set_note(set, Py_NewRef(members)))
+        return NULL;
+    Py_RETURN_NONE;
 }
 
 /* A set has no method that returns its own member for an equal value. So a *probe* with that value's hash is looked
@@ -156,9 +164,14 @@ int add_pop_orders(PyObject *module)
         {"keep_sorted", keep_sorted, METH_VARARGS, "(set, sorted list): `known_order` may return it until the set changes."},
         {NULL, NULL, 0, NULL},
     };
-    return (probe_type = (PyTypeObject *)PyType_FromSpec(&spec)) && (pop_orders = PyDict_New()) &&
-           PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0 && PyModule_AddFunctions(module, functions) == 0;
+    probe_type = (PyTypeObject *)PyType_FromSpec(&spec);
+    if (!probe_type)
+        return 0;
+    pop_orders = PyDict_New();
+    return pop_orders && PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0 && PyModule_AddFunctions(module, functions) == 0;
 }
+
+/* Changes. The member is in `key`, and `added` tells an addition from a removal. */
 
 static int undo_addition(struct change *change) { return discard_member(change->owner, change->key) >= 0; }
 static int undo_removal(struct change *change) { return add_member(change->owner, change->key); }
@@ -167,8 +180,11 @@ static int check_member(struct check *check, struct change *change)
 {
     const struct shape *shape = shape_of(change->owner);
     int is_present = change->added ? PySet_Contains(change->owner, change->key) : 0;
-    return is_present >= 0 && (!is_present || check_value(check, shape->parts[0].shape, change->key, 0)) &&
-           check_container(check, shape, change->owner);
+    if (is_present < 0)
+        return 0;
+    if (is_present && !check_value(check, shape->parts[0].shape, change->key, 0))
+        return 0;
+    return check_container(check, shape, change->owner);
 }
 
 /* Adopt an added member. If that converts it, and it is still in the set, replace it by its converted form. */
@@ -191,7 +207,11 @@ static const struct change_kind removed = {.undo = undo_removal, .check = check_
 static PyObject *set_add(PyObject *self, PyObject *member)
 {
     int is_present = PySet_Contains(self, member);
-    if (!is_present && active_log) {
+    if (is_present < 0)
+        return NULL;
+    if (is_present)
+        Py_RETURN_NONE;
+    if (active_log) {
         const struct shape *shape = shape_of(self);
         if (may_change_as_key(active_log, shape->parts[0].shape, member) && !watch_new_key(active_log, member))
             return NULL;
@@ -202,16 +222,15 @@ static PyObject *set_add(PyObject *self, PyObject *member)
         change->added = 1;
         change->is_pending = !is_settled(shape->parts[0].shape, member) || is_limited(shape);
     }
-    if (is_present)
-        return is_present > 0 ? Py_NewRef(Py_None) : NULL;
     PyObject *order = insertions_of(self);
     if (order && PyObject_SetItem(order, member, Py_None) < 0)
         return NULL;
     return add_member(self, member) ? Py_NewRef(Py_None) : NULL;
 }
 
-/* Return whether any value of this location that equals this value is the same in all respects. That is not so for 1
- * in a location that also takes floats, since 1.0 equals it. */
+/* Return whether this value can stand for any equal member of a set whose members have the location `declared`. An
+ * equal str can. The int 1 cannot if the location also takes floats or bools, since the member may be 1.0 or True.
+ * `holds` has a bit for each kind of scalar that the location takes, and `count` is the number of its other types. */
 static int is_canonical(const struct shape *declared, PyObject *value)
 {
     if (kind_of(value) & declared->holds & (HOLDS_NONE | HOLDS_STR | HOLDS_BYTES))
@@ -249,24 +268,32 @@ static PyObject *probed_member(PyObject *set, PyObject *value)
 static PyObject *stored_member(PyObject *set, PyObject *value)
 {
     const struct shape *location = shape_of(set)->parts[0].shape;
-    if (Py_TYPE(value)->tp_hash == PyBaseObject_Type.tp_hash || (!location->undeclared_shapes && is_canonical(location, value)))
+    int is_hashed_by_address = Py_TYPE(value)->tp_hash == PyBaseObject_Type.tp_hash;
+    if (is_hashed_by_address || (!location->undeclared_shapes && is_canonical(location, value)))
         return Py_NewRef(value);
     PyObject *new_found = probed_member(set, value);
     if (new_found)
         return new_found;
-    /* The base's iterator does not sort. */
-    PyObject *new_iterator = PyObject_CallMethod((PyObject *)&PySet_Type, "__iter__", "O", set), *new_member = NULL;
-    while (new_iterator && (new_member = PyIter_Next(new_iterator)) && !PyObject_RichCompareBool(new_member, value, Py_EQ))
+    /* Scan with the iterator of a plain set, since that of a tracked set would sort the members first. */
+    PyObject *new_iterator = PyObject_CallMethod((PyObject *)&PySet_Type, "__iter__", "O", set);
+    PyObject *new_member = NULL;
+    while (new_iterator) {
+        new_member = PyIter_Next(new_iterator);
+        if (!new_member || PyObject_RichCompareBool(new_member, value, Py_EQ) != 0) /* the end, a match or an error */
+            break;
         Py_DECREF(new_member);
+    }
     Py_XDECREF(new_iterator);
-    if (PyErr_Occurred())
-        Py_CLEAR(new_member);
-    return new_member || PyErr_Occurred() ? new_member : Py_NewRef(value);
+    if (PyErr_Occurred()) {
+        Py_XDECREF(new_member);
+        return NULL;
+    }
+    return new_member ? new_member : Py_NewRef(value);
 }
 
 static PyObject *set_discard(PyObject *self, PyObject *value)
 {
-    /* Like a plain set, take an argument that is a set for the equal frozenset. */
+    /* A set cannot be hashed, so `members.discard({1})` means `members.discard(frozenset({1}))`, as for a plain set. */
     if (PySet_Check(value) && Py_TYPE(value)->tp_hash == PyObject_HashNotImplemented && (!active_log || active_log->follows_builtins)) {
         PyObject *new_frozen = PyFrozenSet_New(value);
         PyObject *new_none = new_frozen ? set_discard(self, new_frozen) : NULL;
@@ -274,7 +301,11 @@ static PyObject *set_discard(PyObject *self, PyObject *value)
         return new_none;
     }
     int is_present = PySet_Contains(self, value);
-    if (is_present > 0 && active_log) {
+    if (is_present < 0)
+        return NULL;
+    if (!is_present)
+        Py_RETURN_NONE;
+    if (active_log) {
         PyObject *new_member = stored_member(self, value);
         struct change *change = new_member ? log_change(active_log, &removed, self) : NULL;
         if (!change) {
@@ -284,11 +315,11 @@ static PyObject *set_discard(PyObject *self, PyObject *value)
         change->key = new_member;
         change->is_pending = is_limited(shape_of(self));
     }
-    PyObject *order = is_present > 0 ? insertions_of(self) : NULL;
+    PyObject *order = insertions_of(self);
     int is_listed = order ? PyDict_Contains(order, value) : 0; /* `pop` takes it out of the order first */
     if (is_listed < 0 || (is_listed && PyObject_DelItem(order, value) < 0))
         return NULL;
-    return is_present >= 0 && (!is_present || discard_member(self, value) >= 0) ? Py_NewRef(Py_None) : NULL;
+    return discard_member(self, value) >= 0 ? Py_NewRef(Py_None) : NULL;
 }
 
 /* Show the garbage collector the set's note too. The note refers to the members, and would otherwise keep a cycle

@@ -10,6 +10,10 @@
  *     at       of a removal: the record's position
  *     removed  of a write: whether the key has the wrong type
  *              of a removal: whether it was the Table's first, which has frozen the positions
+ *
+ * A change is *pending* if the commit has to check what it wrote, and *adopt* it into the state. A Table's *shape*
+ * (declared/shape.h) describes its keys in `parts[0]` and its values in `parts[1]`, and may have a `constraint` on the
+ * Table as a whole.
  */
 #include "shape.h"
 
@@ -28,7 +32,7 @@ static PyObject *old_value(const struct change *change)
 
 static int undo_write(struct change *change)
 {
-    if (!change->old && !change->added)
+    if (!change->old && !change->added) /* the key was new */
         return PyObject_DelItem(change->owner, change->key) == 0;
     PyObject *new_value = old_value(change);
     int done = new_value && PyObject_SetItem(change->owner, change->key, new_value) == 0;
@@ -49,7 +53,8 @@ static int check_entry(struct check *check, struct change *change)
     PyObject *new_value = table_value(change->owner, change->key);
     int is_valid = new_value ? check_value(check, shape->parts[1].shape, new_value, 0) : !PyErr_Occurred();
     Py_XDECREF(new_value);
-    if (new_value && is_valid && change->removed) {
+    int has_wrong_key = change->removed != 0;
+    if (new_value && is_valid && has_wrong_key) {
         PyErr_SetString(PyExc_TypeError, "a key has another type than declared");
         return 0;
     }
@@ -76,7 +81,7 @@ static int undo_removal(struct change *change)
     PyObject *new_value = old_value(change);
     int done = new_value && table_restore(change->owner, change->key, new_value, (uint32_t)change->at);
     Py_XDECREF(new_value);
-    if (done && change->removed)
+    if (done && change->removed) /* this was the first removal, so no other needs the positions */
         hash_table_release_positions(items_of(change->owner), 0);
     return done;
 }

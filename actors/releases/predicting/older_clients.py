@@ -5,9 +5,14 @@ schema/compatibility.py asks whether new code can read old bytes. This file asks
 client can read new replies, events and effects, and whether the new code still takes what that
 client sends. All findings are warnings.
 
-`was` and `now` are the schemas of one class in the old and the new build. A field's *heir* is the
-field of the new class that takes its value. `names_of` lists a field's current name first and its
-oldest name last, and messages carry the field under the oldest name.
+`old` and `new` are the schemas of the two builds, and `old_class` and `new_class` describe one
+class in each. A field's *heir* is the field of the new class that takes its value. `names_of` lists
+a field's current name first and its oldest name last, and messages carry the field under the oldest
+name. A message that a method takes describes that method under the key "taken".
+
+`client_warnings` makes two walks through the types: one through what clients read, and one through
+what they send. A new field in a record that both walks meet gets a warning too, since a client may
+read the record and send it back without that field.
 """
 
 from collections.abc import Iterator
@@ -24,21 +29,24 @@ CONTAINERS = "list", "set", "frozenset", "sequence"
 
 def client_warnings(old: Schema, new: Schema) -> list[Incompatibility]:
     """Return each warning once, with the first message that it concerns."""
-    read, sent = _Walk(old, new, is_read=True), _Walk(old, new, is_read=False)
+    read_walk = _Walk(old, new, is_read=True)
+    sent_walk = _Walk(old, new, is_read=False)
     outgoing = _outgoing(old)
     found: dict[str, str] = {}
-    for id, was in sorted(old["messages"].items(), key=lambda item: item[1]["name"]):
-        now = new["messages"].get(id)
-        if now is None or now["version"] != was["version"]:
+    for id, old_class in sorted(old["messages"].items(), key=lambda item: item[1]["name"]):
+        new_class = new["messages"].get(id)
+        if new_class is None or new_class["version"] != old_class["version"]:
             continue
         sentences: list[str] = []
-        if _is_from_clients(was):
-            sentences += sent.fields(was, now, now["name"])
-            if was["taken"]["kind"] == "handler":
-                sentences += _lost_arguments(was, now)
+        if _is_from_clients(old_class):
+            sentences += sent_walk.fields(old_class, new_class, new_class["name"])
+            if old_class["taken"]["kind"] == "handler":  # It is a command, and not a query.
+                sentences += _lost_arguments(old_class, new_class)
         if int(id) in outgoing:
-            sentences += read.fields(was, now, now["name"])
-        sentences += (sentence for name, sentence in read.resets.items() if name in sent.resets)
+            sentences += read_walk.fields(old_class, new_class, new_class["name"])
+        for field_name, sentence in read_walk.resets.items():
+            if field_name in sent_walk.resets:
+                sentences.append(sentence)
         for sentence in sentences:
             found.setdefault(sentence, id)
     return [Incompatibility("message", int(id), False, sentence) for sentence, id in found.items()]
@@ -46,21 +54,29 @@ def client_warnings(old: Schema, new: Schema) -> list[Incompatibility]:
 
 def added_arguments(old: Schema, new: Schema) -> Iterator[str]:
     """Yield the full names of the optional arguments that clients' requests have gained."""
-    for id, now in new["messages"].items():
-        was = old["messages"].get(id)
-        if was and was["version"] == now["version"] and _is_from_clients(now):
-            known = _heirs(was, now).values()
-            added = (field for field in now["fields"] if field["default"] and field not in known)
-            yield from (f"{now['name']}.{field['name']}" for field in added)
+    for id, new_class in new["messages"].items():
+        old_class = old["messages"].get(id)
+        if (
+            old_class
+            and old_class["version"] == new_class["version"]
+            and _is_from_clients(new_class)
+        ):
+            heirs = _heirs(old_class, new_class).values()
+            added = (
+                field for field in new_class["fields"] if field["default"] and field not in heirs
+            )
+            yield from (f"{new_class['name']}.{field['name']}" for field in added)
 
 
 def with_rename_kept(finding: Incompatibility, old: Schema, new: Schema) -> Incompatibility:
     """Correct the advice of a finding that is about a reverted rename.
 
-    Its usual advice is to add a `Was`, but one in the other direction would change the name under
+    Suppose that the field `a` was renamed to `b` with `Was("a")`, and is now called `a` again. The
+    usual advice for the lost field `b` is to add `Was("b")`. But that would change the name under
     which messages carry the field. The correction is made here because the original sentence can
     reach a log, and so must not change.
     """
+    # The last word of `lost_field` is "Class.field". A field lists its former names under "was".
     owner, _, name = finding.lost_field.rpartition(" ")[2].rpartition(".")
     field = _fields_of(old, owner).get(name) if finding.kind == "message" else None
     if field and "was" in field and field["was"][-1] in _fields_of(new, owner):
@@ -69,6 +85,7 @@ def with_rename_kept(finding: Incompatibility, old: Schema, new: Schema) -> Inco
 
 
 def _fields_of(schema: Schema, owner: str) -> dict[str, Schema]:
+    """Return the fields of the record or message class named `owner`, by name."""
     messages = (body for body in schema["messages"].values() if body["name"] == owner)
     body = schema["classes"].get(owner) or next(messages, None)
     return {field["name"]: field for field in body["fields"]} if body else {}
@@ -96,21 +113,24 @@ def _outgoing(schema: Schema) -> set[int]:
     return ids
 
 
-def _heirs(was: Schema, now: Schema) -> dict[str, Schema]:
+def _heirs(old_class: Schema, new_class: Schema) -> dict[str, Schema]:
     """Map each old field of a message to its new one, as `heirs_of` does. Messages carry each field
     under its oldest name, so a new field with that name matches too."""
-    current = {field["name"]: field for field in now["fields"]}
-    oldest = {field["name"]: names_of(field)[-1] for field in was["fields"]}
-    return {name: current[at] for name, at in oldest.items() if at in current} | heirs_of(was, now)
+    new_fields = {field["name"]: field for field in new_class["fields"]}
+    oldest_names = {field["name"]: names_of(field)[-1] for field in old_class["fields"]}
+    by_oldest_name = {
+        name: new_fields[oldest] for name, oldest in oldest_names.items() if oldest in new_fields
+    }
+    return by_oldest_name | heirs_of(old_class, new_class)
 
 
-def _lost_arguments(was: Schema, now: Schema) -> Iterator[str]:
+def _lost_arguments(old_class: Schema, new_class: Schema) -> Iterator[str]:
     """Warn of each argument that a command no longer takes. Declaring the removal does not help,
     since a command is refused rather than run without an argument that was passed."""
-    heirs = _heirs(was, now)
-    for name in (field["name"] for field in was["fields"] if field["name"] not in heirs):
+    heirs = _heirs(old_class, new_class)
+    for name in (field["name"] for field in old_class["fields"] if field["name"] not in heirs):
         yield (
-            f"{now['name']} no longer takes {name}, so calls from older clients will be "
+            f"{new_class['name']} no longer takes {name}, so calls from older clients will be "
             "refused if they pass it. Update those clients before "
             f"the release, which works if {name} has a default in the active build."
         )
@@ -128,10 +148,10 @@ class _Walk:
         """A warning for each new field that the walk has met. It is issued only if clients both
         read and send the field's record."""
 
-    def fields(self, was: Schema, now: Schema, owner: str) -> Iterator[str]:
+    def fields(self, old_class: Schema, new_class: Schema, owner: str) -> Iterator[str]:
         """Yield the warnings about one class, and about those inside it."""
-        heirs = _heirs(was, now)
-        for field in was["fields"]:
+        heirs = _heirs(old_class, new_class)
+        for field in old_class["fields"]:
             where = f"{owner}.{field['name']}".replace(":reply.value", "'s reply")
             if heir := heirs.get(field["name"]):
                 yield from self._names(names_of(field), names_of(heir), owner)
@@ -139,25 +159,28 @@ class _Walk:
             elif self._is_read:
                 outcome = "read its default" if field["default"] else f"cannot read {owner}"
                 yield f"{where} is no longer sent, so older clients {outcome}. {UPDATE_FIRST}"
-        for name in (field["name"] for field in now["fields"] if field not in heirs.values()):
+        for name in (field["name"] for field in new_class["fields"] if field not in heirs.values()):
             self.resets[f"{owner}.{name}"] = (
                 f"{owner}.{name} is new, so an older page or HTTP client that reads {owner} and "
                 "sends it back may reset that field, as does a Python client before leftfold 0.12.0. "
                 "Update those clients before it holds values, or let commands take only what changes."
             )
 
-    def _names(self, was: list[str], now: list[str], owner: str) -> Iterator[str]:
+    def _names(self, old_names: list[str], new_names: list[str], owner: str) -> Iterator[str]:
         """Warn if a field's oldest name has changed, or if a rename was reverted. Each list has the
         field's names in one build, from the current one to the oldest."""
-        if was[-1] != now[-1]:
-            former = ", ".join(f'"{name}"' for name in was if name != now[0])
-            remedy = "Do not revert the rename" if now[0] == was[-1] else f"Write Was({former})"
+        old_name, old_wire_name = old_names[0], old_names[-1]
+        new_name, new_wire_name = new_names[0], new_names[-1]
+        if old_wire_name != new_wire_name:
+            former = ", ".join(f'"{name}"' for name in old_names if name != new_name)
+            is_reverted = new_name == old_wire_name
+            remedy = "Do not revert the rename" if is_reverted else f"Write Was({former})"
             yield (
-                f"Messages now carry {owner}.{now[0]} as {now[-1]}, but older clients know it as "
-                f"{was[-1]}. {remedy}, unless no such client is left."
+                f"Messages now carry {owner}.{new_name} as {new_wire_name}, but older clients know it as "
+                f"{old_wire_name}. {remedy}, unless no such client is left."
             )
-        elif was[0] not in now and now[0] in was:
-            yield _reverted_rename(owner, was[0], now[0])
+        elif old_name not in new_names and new_name in old_names:
+            yield _reverted_rename(owner, old_name, new_name)
 
     def _types(self, old: Type, new: Type, where: str) -> Iterator[str]:
         """Yield the warnings about one type and the types inside it. The members of the old and the
@@ -169,34 +192,40 @@ class _Walk:
                 f"{where} may now be {text_of(new)}, but older clients read only {text_of(old)}. "
                 f"{UPDATE_FIRST}"
             )
-        for was, now in pairs:
-            (kind, inner, limits), (other, others, new_limits) = split_type(was), split_type(now)
-            if kind == other == "class" and (inner, others) not in self._seen:
-                self._seen.add((inner, others))
-                bodies = self._old["classes"][inner], self._new["classes"][others]
-                yield from self.fields(*bodies, others)
-            elif kind == other == "enum" and self._is_read:
-                yield from self._new_members(inner, others)
-            elif "members" in limits and "members" in new_limits and self._is_read:
-                yield from self._new_members(limits["members"], new_limits["members"])
-            elif kind in CONTAINERS and other in CONTAINERS:
-                yield from self._types(inner, others, where)
-            elif kind == other and kind in ("dict", "tuple"):
-                for parts in zip(inner, others, strict=False):
-                    yield from self._types(*parts, where)
+        for old_member, new_member in pairs:
+            # A type's `inner` is the name of its class or enum, or else the types of its items.
+            old_kind, old_inner, old_limits = split_type(old_member)
+            new_kind, new_inner, new_limits = split_type(new_member)
+            if old_kind == new_kind == "class" and (old_inner, new_inner) not in self._seen:
+                self._seen.add((old_inner, new_inner))
+                old_class = self._old["classes"][old_inner]
+                new_class = self._new["classes"][new_inner]
+                yield from self.fields(old_class, new_class, new_inner)
+            elif old_kind == new_kind == "enum" and self._is_read:
+                yield from self._new_members(old_inner, new_inner)
+            # A type with the limit "members" takes only members of the enum that the limit names.
+            elif "members" in old_limits and "members" in new_limits and self._is_read:
+                yield from self._new_members(old_limits["members"], new_limits["members"])
+            elif old_kind in CONTAINERS and new_kind in CONTAINERS:
+                yield from self._types(old_inner, new_inner, where)
+            elif old_kind == new_kind and old_kind in ("dict", "tuple"):
+                for old_item, new_item in zip(old_inner, new_inner, strict=False):
+                    yield from self._types(old_item, new_item, where)
 
     def _is_wider(self, old: Type, new: Type) -> bool:
         """Return whether the new type has more values, not counting those of the types inside
         it."""
-        (kind, inner), (other, others) = split_type(old)[:2], split_type(new)[:2]
-        if kind == other == "tuple":
-            return len(others) > len(inner)
-        if kind in (*CONTAINERS, "dict", "class") or kind == other == "enum":
+        old_kind, old_inner, _ = split_type(old)
+        new_kind, new_inner, _ = split_type(new)
+        if old_kind == new_kind == "tuple":
+            return len(new_inner) > len(old_inner)
+        if old_kind in (*CONTAINERS, "dict", "class") or old_kind == new_kind == "enum":
             return False
         # Compare the schemas the other way round: could the old type not read the new one's values?
         return any(FieldComparison(self._new, self._old).types(new, old, ""))
 
     def _new_members(self, old: str, new: str) -> Iterator[str]:
+        """Warn of each value that the enum named `new` has, and the enum named `old` lacks."""
         for member, value in self._new["enums"][new].items():
             if value not in self._old["enums"][old].values():
                 yield (

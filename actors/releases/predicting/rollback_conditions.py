@@ -7,10 +7,15 @@ stored messages, but looks at no data. A schema shows that a class has a validat
 not what that accepts. So it is noticed if a release removes a validator, but not if it only relaxes
 one.
 
-The release is imagined as done, so `active` and `now` belong to the new build, and `previous` and
-`was` to the old build, to which the rollback returns. A *risk* is a change of type that harms some
-values. It is a *loss* if a field's value disappears, while the rest of the object is read
-correctly. An *inverse* undoes an upcaster or a migration.
+The release is imagined as done, so `active` belongs to the new build, and `previous` to the old
+build, to which the rollback returns. A *risk* is a change of type that harms some values. It is a
+*loss* if a field's value disappears, while the rest of the object is read correctly. An *inverse*
+undoes an upcaster or a migration. A field's *heir* is the field of the new class that has taken its
+value. A class's `body` is its description in the schema.
+
+`rollback_conditions` is the entry point. It collects a `Condition` for each obstacle, first those
+of the actors (`_of_actors`), then those of the stored messages (`_of_messages`). `summary` condenses
+the conditions into one sentence.
 """
 
 from collections.abc import Iterator
@@ -76,6 +81,7 @@ def full_schema(app: App) -> Schema:
 
 
 def _inverses_of(versions: Versions) -> Schema:
+    """Return the "inverts_to" entry for a class, or no entry if it has no inverses."""
     lowest = next(filter(versions.can_lower_to, range(versions.current)), None)
     return {} if lowest is None else {"inverts_to": lowest}
 
@@ -83,7 +89,8 @@ def _inverses_of(versions: Versions) -> Schema:
 def _is_inverted(active: Schema, previous: Schema) -> bool:
     """Return whether a class's version has risen, and its inverses lead back to the previous
     one."""
-    return active.get("inverts_to", active["version"]) <= previous["version"] < active["version"]
+    lowest_reachable = active.get("inverts_to", active["version"])
+    return lowest_reachable <= previous["version"] < active["version"]
 
 
 def _of_inverse(name: str) -> Condition:
@@ -92,6 +99,8 @@ def _of_inverse(name: str) -> Condition:
 
 
 def _new_migrations(old: Schema, new: Schema) -> list[Schema]:
+    """Return the migrations that only the new schema has. A schema lists migrations, and their
+    inverses too, among its messages."""
     return [
         message
         for id, message in new["messages"].items()
@@ -102,9 +111,10 @@ def _new_migrations(old: Schema, new: Schema) -> list[Schema]:
 def summary(conditions: list[Condition], old: Schema, new: Schema) -> str:
     """Say in one sentence whether a release can be rolled back, and what that would lose."""
     sentence = "This release can be rolled back"
-    if firm := [each.when for each in conditions if each.blocks and each.flag is None]:
-        others = f" (or in {counted(len(firm) - 1, 'rarer case')})" if len(firm) > 1 else ""
-        sentence += f", but not {firm[0]}{others}"
+    refusals = [each.when for each in conditions if each.blocks and each.flag is None]
+    if refusals:  # No flag overcomes these.
+        others = f" (or in {counted(len(refusals) - 1, 'rarer case')})" if len(refusals) > 1 else ""
+        sentence += f", but not {refusals[0]}{others}"
     losses = [each.loses for each in conditions if each.loses]
     migrations = _new_migrations(old, new)
     losses += (
@@ -114,8 +124,8 @@ def summary(conditions: list[Condition], old: Schema, new: Schema) -> str:
     )
     if losses:
         sentence += f"; that would drop {_listed([*dict.fromkeys(losses)], 'and')}"
-    if lasting := [each["name"] for each in migrations if "has_inverse" not in each]:
-        sentence += f"; it would not undo {_listed(lasting, 'and')}"
+    if irreversible := [each["name"] for each in migrations if "has_inverse" not in each]:
+        sentence += f"; it would not undo {_listed(irreversible, 'and')}"
     return f"{sentence}."
 
 
@@ -131,6 +141,7 @@ def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
         )
         for name in added_arguments(old, new)
     )
+    # The order is: outright refusals, those that a flag overcomes, and those that block nothing.
     return sorted(
         dict.fromkeys(conditions), key=lambda each: (not each.blocks, each.flag is not None)
     )
@@ -144,29 +155,30 @@ def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condi
     is_undone = any("has_inverse" in each for each in migrations)
     for id, actor in active.schema["actors"].items():
         name = actor["name"]
-        now = active.find("actors", id)
-        was = previous.find("actors", id)
-        if now is None or "keyless" in actor:
+        active_class = active.find("actors", id)
+        previous_class = previous.find("actors", id)
+        if active_class is None or "keyless" in actor:
             continue
-        if was is None:
+        if previous_class is None:
             loses = "" if is_undone else f"the {name} actors"
             yield Condition(
                 f"once there is an actor of {name}", f"--drop-actors {name}", loses=loses
             )
-        elif was.body["key"] != actor["key"]:
+        elif previous_class.body["key"] != actor["key"]:
             yield Condition(f"once there is an actor of {name}, whose keys have a new type")
-        elif _is_inverted(actor, was.body):
+        elif _is_inverted(actor, previous_class.body):
             yield _of_inverse(name)
-        elif was.body["version"] < actor["version"]:
+        elif previous_class.body["version"] < actor["version"]:
             yield Condition(
                 f"once an upcaster or a command has changed an actor of {name}, whose version rises "
                 "without an @inverse"
             )
         else:
-            changes = TypeChanges(now, was, Declarations())
-            yield from _of_keys(actor, was.body)
-            yield from _of_unique_indexes(actor, was.body)
-            yield from () if is_undone else _of_removed_fields(changes)
+            changes = TypeChanges(active_class, previous_class, Declarations())
+            yield from _of_keys(actor, previous_class.body)
+            yield from _of_unique_indexes(actor, previous_class.body)
+            if not is_undone:
+                yield from _of_removed_fields(changes)
             for risk in sorted(_risks(changes)):
                 flag = DROP_VALUES if risk.is_loss else None
                 yield Condition(f"while an actor of {name} {_has(risk)}", flag, loses=_loss(risk))
@@ -179,10 +191,14 @@ def _of_keys(active: Schema, previous: Schema) -> Iterator[Condition]:
 
 
 def _of_unique_indexes(active: Schema, previous: Schema) -> Iterator[Condition]:
+    """Yield a condition for each unique index of the previous build that the active build does not
+    enforce. The active build may store duplicates, which the rollback could not index."""
     heirs = heirs_of(previous, active)
     for fields in previous.get("unique", ()):
         kept = {heirs[name]["name"] for name in fields if name in heirs}
-        if not any(map(kept.issuperset, active.get("unique", ()))):
+        # If some of these fields are unique together, then so are all of them.
+        is_enforced = any(kept.issuperset(unique) for unique in active.get("unique", ()))
+        if not is_enforced:
             yield Condition(
                 f"while two actors of {active['name']} have the same {' and '.join(fields)}, which "
                 "only the old build keeps unique"
@@ -219,10 +235,15 @@ def _risks(changes: TypeChanges) -> set[Problem]:
 
 
 def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
-    """Yield the conditions for stored messages. A *part* is a part of the state that holds
-    messages, such as the timers. A SPARE part is left out, since a rollback simply gives up its
-    items. The message classes that the old build cannot read at all are collected in
-    `new_messages`, by their holders and their flag, so that they share one sentence."""
+    """Yield the conditions for stored messages.
+
+    A *part* is a part of the state that holds messages, such as the timers (judging/inventory.py).
+    A SPARE part is left out, since a rollback simply gives up its items.
+
+    A risk with a `name` concerns one field, and gets a sentence of its own. A risk without one
+    means that the old build cannot read the message class at all. Such classes are collected in
+    `new_messages`, by their holders and their flag, so that they share one sentence.
+    """
     parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
     # A schema does not say which classes are results of effects. An event rarely is one, so leave
@@ -234,12 +255,12 @@ def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Con
             yield _of_inverse(message["name"])
             continue
         for risk in sorted(_risks_of_message(active, previous, id)):
-            nouns: dict[str | None, list[str]] = {}
+            holders_by_flag: dict[str | None, list[str]] = {}
             for part, classes in parts.items():
                 if int(id) in classes and risk.harm in part.harms_of_rollback:
-                    nouns.setdefault(_flag_for(part, risk), []).append(part.noun)
-            for flag, listed in nouns.items():
-                holder = _listed(listed, "or")
+                    holders_by_flag.setdefault(_flag_for(part, risk), []).append(part.noun)
+            for flag, nouns in holders_by_flag.items():
+                holder = _listed(nouns, "or")
                 if risk.name:
                     yield Condition(f"while any {holder} {_has(risk)}", flag, loses=_loss(risk))
                 else:
@@ -261,12 +282,17 @@ def _listed(names: list[str], conjunction: str) -> str:
 
 
 def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -> set[Problem]:
-    now = active.find("messages", id)
-    was = previous.find("messages", id)
-    assert now is not None
-    if was is not None and was.body["version"] >= now.body["version"]:
-        return _risks(TypeChanges(now, was, Declarations()))
-    return {Problem(now.name.removesuffix(":reply"), "", GONE, Harm.UNREADABLE)}
+    """Return the risks of one message class. If the previous build lacks the class, or has a lower
+    version of it, that is a single risk without a field's name."""
+    active_class = active.find("messages", id)
+    previous_class = previous.find("messages", id)
+    assert active_class is not None
+    if (
+        previous_class is not None
+        and previous_class.body["version"] >= active_class.body["version"]
+    ):
+        return _risks(TypeChanges(active_class, previous_class, Declarations()))
+    return {Problem(active_class.name.removesuffix(":reply"), "", GONE, Harm.UNREADABLE)}
 
 
 def _flag_for(part: Part, risk: Problem) -> str | None:
@@ -276,6 +302,7 @@ def _flag_for(part: Part, risk: Problem) -> str | None:
 
 
 def _has(risk: Problem) -> str:
+    """Word a risk as the end of a sentence, such as "while an actor of Order ..."."""
     if risk.is_loss:
         return f"holds a value in the new field {risk.owner}.{risk.name}"
     return f"does not fit the old build: after a rollback, {risk}"

@@ -26,14 +26,13 @@ def has_new_inverses(old: App, new: App) -> bool:
     """Tell whether a rollback of this release would run an inverse. Both have the ids of the log."""
     actors = old.actor_types.keys() & new.actor_types.keys()
     messages = old.messages.keys() & new.versions.keys()
-    return (
-        any(new.actor_types[id].versions.can_lower_to(old.actor_types[id].version) for id in actors)
-        or any(
-            message_versions(new.messages[id]).can_lower_to(old.versions.get(id, 0))
-            for id in messages
-        )
-        or any(old.predates(new.migrations[name]) for name in new.inverses)
-    )
+    for id in actors:
+        if new.actor_types[id].versions.can_lower_to(old.actor_types[id].version):
+            return True
+    for id in messages:
+        if message_versions(new.messages[id]).can_lower_to(old.versions.get(id, 0)):
+            return True
+    return any(old.predates(new.migrations[name]) for name in new.inverses)
 
 
 @frozen
@@ -41,7 +40,9 @@ class StoredValues:
     """The actors and the timers of a state, in a form that no release changes."""
 
     actors: dict[int, dict[bytes, bytes]]
+    """The bytes of each actor, by the id of its type and by its key."""
     timers: dict[int, TimerMeaning]
+    """What each timer will do, by its id. Pending effects are kept as timers too, but left out."""
 
     @classmethod
     def of(cls, app: App, state: State) -> StoredValues:
@@ -62,9 +63,9 @@ class StoredValues:
 
     def not_returned(self, app: App, state: State) -> list[str]:
         """Return a sentence for each kind of value that differs in the state after the rollback."""
-        now = StoredValues.of(app, state)
+        after = StoredValues.of(app, state)
         counts, examples = Counter[tuple[str, str]](), dict[tuple[str, str], str]()
-        for subject, holder, example in self._differences(app, state, now):
+        for subject, holder, example in self._differences(app, state, after):
             counts[subject, holder] += 1
             examples.setdefault((subject, holder), example)
         return [
@@ -74,11 +75,11 @@ class StoredValues:
         ]
 
     def _differences(
-        self, app: App, state: State, now: StoredValues
+        self, app: App, state: State, after: StoredValues
     ) -> Iterator[tuple[str, str, str]]:
         """Yield what differs, what holds it, and an example."""
         for id, bodies in self.actors.items():
-            actor, returned = app.actor_types[id], now.actors[id]
+            actor, returned = app.actor_types[id], after.actors[id]
             holder = f"{actor.name} actor"
             for key in bodies | returned:
                 if key not in returned or key not in bodies:
@@ -95,7 +96,7 @@ class StoredValues:
                             holder,
                             f"{was} became {became} in {named(actor, key)}",
                         )
-        for timer in (Counter(self.timers.values()) - Counter(now.timers.values())).elements():
+        for timer in (Counter(self.timers.values()) - Counter(after.timers.values())).elements():
             owner = named(app.actor_types[timer.actor_type], timer.key)
             method = app.timers[timer.message_id].method.name
             yield method, "pending timer", f"one of {owner} differs or is gone"

@@ -20,6 +20,11 @@ by name, the App's "past_migrations", and its "access". conversion_history.py ad
 
 A migration is *returning* if an earlier build had it, the saved build lacks it, and the new code
 has it again. A *backfill* is a job that a migration starts.
+
+A *finding* is an `Incompatibility`: the kind of a class ("actor" or "message"), its id, whether the
+finding `breaks` the release or is only a warning, and a sentence. A schema lists its classes under
+"actors" and "messages", by id. A message that a method takes describes that method under "taken".
+The schema's "ids" map all names that the saved build and earlier builds had to their ids.
 """
 
 from collections.abc import Iterator
@@ -118,24 +123,24 @@ def _refusals(old: Schema, app: App) -> Iterator[Incompatibility]:
     changes = list(_changed_types(old, app))
     unnamed = list(_unnamed_problems(old, app))
     yield from (_with_reinterprets(each, unnamed) for each in changes)
-    broken = {(each.kind, each.id) for each in changes if each.breaks}
-    stored = TIMERS.classes(old) | EFFECTS.classes(old) | EVENTS.classes(old)
+    classes_with_errors = {(each.kind, each.id) for each in changes if each.breaks}
+    stored_messages = TIMERS.classes(old) | EFFECTS.classes(old) | EVENTS.classes(old)
     for kind, id, problem in unnamed:
-        was = old[f"{kind}s"][str(id)]
+        old_class = old[f"{kind}s"][str(id)]
         if problem.alternative:
             remedy = f"{problem.alternative}; otherwise convert it, or keep its type"
         elif problem.declaration:
             remedy = declaring(problem)
         # A class that has an error among `changes` gets no second advice to add an upcaster.
-        elif (kind, id) not in broken:
-            remedy = upcasting(problem, was["name"], was["version"])
+        elif (kind, id) not in classes_with_errors:
+            remedy = upcasting(problem, old_class["name"], old_class["version"])
         else:
             continue
         # Some problems harm only stored data. Those are mere warnings for a message that no timer,
         # effect or event stores.
         harms_only_stored = problem.harm is Harm.DROPPED or problem.alternative
-        breaks = kind == "actor" or id in stored or not harms_only_stored
-        subject = was["name"].replace(":reply", "'s reply")
+        breaks = kind == "actor" or id in stored_messages or not harms_only_stored
+        subject = old_class["name"].replace(":reply", "'s reply")
         sentence = f"{about(subject, str(problem))}; {remedy}."
         yield Incompatibility(
             kind, id, breaks, sentence, problem.subject if problem.is_loss else ""
@@ -154,6 +159,7 @@ def _changed_types(old: Schema, app: App) -> Iterator[Incompatibility]:
     """Yield the differences between the two schemas. Lost fields are left to `_unnamed_problems`,
     and whatever the App declares as removed is skipped."""
     new = app.shared_schema()
+    # A migration can take pending timers and replace them, so their classes may then change.
     movable = TIMERS.classes(old) if app.migrations_after(old.get("ids", {})) else set[int]()
     for finding in compare(old, new):
         name = _missing_name(finding, old, app)
@@ -202,17 +208,17 @@ def _with_reinterprets(
 def _missing_name(finding: Incompatibility, old: Schema, app: App) -> str:
     """Return the name that `removed` must list for the missing class, method or member that this
     finding reports. Return "" for any other finding."""
-    was = old[f"{finding.kind}s"].get(str(finding.id))
-    if finding.lost_member or was is None:
+    old_class = old[f"{finding.kind}s"].get(str(finding.id))
+    if finding.lost_member or old_class is None:
         return finding.lost_member
     if finding.kind == "actor":
-        return "" if finding.id in app.actor_types else was["name"]
+        return "" if finding.id in app.actor_types else old_class["name"]
     if _is_missing_effect(finding.id, old, app):
-        return was["name"]
+        return old_class["name"]
     new = app.shared_schema()
-    if "taken" not in was or "taken" in new["messages"].get(str(finding.id), ()):
+    if "taken" not in old_class or "taken" in new["messages"].get(str(finding.id), ()):
         return ""
-    return name_of_method(was["taken"], old, new, app.removed)
+    return name_of_method(old_class["taken"], old, new, app.removed)
 
 
 def _is_missing_effect(id: int, old: Schema, app: App) -> bool:
@@ -227,17 +233,17 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
     new_classes = StoredClasses(app.shared_schema(), app)
     unit_changes = UnitChanges.between(old_classes, new_classes, app)
     for kind, id, versions in classes_of(app):
-        was = old_classes.find(f"{kind}s", id)
-        now = new_classes.find(f"{kind}s", id)
-        if was is None or now is None or versions.refusal(was.body["version"]):
+        old_class = old_classes.find(f"{kind}s", id)
+        new_class = new_classes.find(f"{kind}s", id)
+        if old_class is None or new_class is None or versions.refusal(old_class.body["version"]):
             continue
-        declared = Declarations.of(app.removed, versions, was.body["version"])
+        declared = Declarations.of(app.removed, versions, old_class.body["version"])
         if kind == "message":
-            declared = unit_changes.applied_to(now, declared)
-        change = ClassChange(was, now, declared, by_name=True, refuses_draws=True)
+            declared = unit_changes.applied_to(new_class, declared)
+        change = ClassChange(old_class, new_class, declared, by_name=True, refuses_draws=True)
         problems = set(change.risks)
         if change.declared.is_upcast:
-            for sample, upcast in upcast_samples(old, was.body, versions):
+            for sample, upcast in upcast_samples(old, old_class.body, versions):
                 found = change.problems_after(sample, [upcast])
                 # Ignore unknown fields, since the made-up keys of a sample's dicts may have ended
                 # up as fields.
@@ -248,13 +254,15 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
 
 
 def _changed_keys(old: Schema, new: Schema) -> Iterator[Incompatibility]:
-    for id, was in old["actors"].items():
-        now = new["actors"].get(id, was)
-        for risk in sorted(key_risks(was, now)):
+    """Yield an error for each change of an actor's key type that could harm a stored key. Warn if
+    the saved schema has too little detail to tell."""
+    for id, old_class in old["actors"].items():
+        new_class = new["actors"].get(id, old_class)
+        for risk in sorted(key_risks(old_class, new_class)):
             yield Incompatibility("actor", int(id), True, f"{risk}; {KEY_REMEDY}.")
-        if was["key"] == "str" and "key_type" in now and "key_type" not in was:
+        if old_class["key"] == "str" and "key_type" in new_class and "key_type" not in old_class:
             sentence = (
-                f"{was['name']}: the saved schema says only that its keys are text. If their type "
+                f"{old_class['name']}: the saved schema says only that its keys are text. If their type "
                 "has changed, `leftfold upgrade --check` shows whether the stored keys fit."
             )
             yield Incompatibility("actor", int(id), False, sentence)
@@ -264,9 +272,11 @@ def _changed_keys(old: Schema, new: Schema) -> Iterator[Incompatibility]:
 
 
 def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
-    for id, was in old["messages"].items():
-        name = was["name"]
-        is_migration = "migration" in was and "inverse" not in was
+    """Yield an error for each migration of the saved schema that the App neither has, nor lists in
+    `past_migrations`."""
+    for id, old_class in old["messages"].items():
+        name = old_class["name"]
+        is_migration = "migration" in old_class and "inverse" not in old_class
         if is_migration and int(id) not in app.messages and name not in app.past_migrations:
             sentence = (
                 f"The migration {name} is gone. If it was renamed, write "
@@ -278,22 +288,28 @@ def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
 
 
 def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
+    """Yield the findings about upcasters and migrations that have changed, would run in another
+    order, or would be skipped or run again."""
     returning = _returning(old, app)
-    new = app.migrations_after(old.get("ids", {}))
+    new_migrations = app.migrations_after(old.get("ids", {}))
     # The migrations that this release would run: the new ones, and the returning ones that ask for
-    # it.
-    running = [
-        name
-        for name, route in app.migrations.items()
-        if (mark_of(route).on_return == "run" if name in returning else name in new)
-    ]
+    # it with `on_return`. `mark_of` gives the options of a migration's decorator.
+    running: list[str] = []
+    for name, route in app.migrations.items():
+        if name in returning:
+            would_run = mark_of(route).on_return == "run"
+        else:
+            would_run = name in new_migrations
+        if would_run:
+            running.append(name)
     yield from changed_conversions(saved_conversions(old), conversions_of(app))
     yield from undeclared_order(app, running)
+    # The saved schema serves twice: as the history, and as the schema of the active build.
     yield from reordered_conversions(old, old, app, running)
     yield from overtaken_migrations(old, app)
     undeclared = [name for name in returning if not mark_of(app.migrations[name]).on_return]
-    # A cluster skips a returning migration that was listed as past, unless something that was
-    # removed returns with it.
+    # A returning migration without `on_return` is refused, with one exception. If the saved build
+    # lists it as past, a cluster just skips it, unless a removed field or class returns with it.
     skipped = () if _gains_fields(old, app) else old.get("past_migrations", ())
     refused = [name for name in undeclared if name not in skipped]
     for name in refused:
@@ -305,6 +321,7 @@ def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
 def _gains_fields(old: Schema, app: App) -> bool:
     """Return whether the App has a field or a class that the saved schema lacks. That schema does
     not list what was removed, so any of them may be returning."""
+    # Compare from the App to the saved schema, so that what the App has gained shows as lost.
     reverse = compare(app.shared_schema(), old)
     return any(each.kind == "actor" and (each.lost_field or each.breaks) for each in reverse)
 
@@ -323,14 +340,17 @@ def _returning(old: Schema, app: App) -> list[str]:
 def _unmet_requirements(old: Schema, app: App) -> Iterator[Incompatibility]:
     """Yield an error for each migration that the App relies on, and that the saved schema does not
     know."""
+    # Each item is the kind, the id and the name of what relies on a migration, and that migration.
     required = [("app", 0, "The App", name) for name in app.past_migrations]
     for kind, id, versions in classes_of(app):
-        if was := old[f"{kind}s"].get(str(id)):
-            required += ((kind, id, *each) for each in dependencies(versions, was["version"]))
+        if old_class := old[f"{kind}s"].get(str(id)):
+            for dependent, name in dependencies(versions, old_class["version"]):
+                required.append((kind, id, dependent, name))
     known = {*old.get("ids", ()), *old.get("past_migrations", ())}
     for kind, id, dependent, name in required:
         route = app.migrations.get(name)
-        if known.isdisjoint(message_names(route.message) if route else [name]):
+        all_names = message_names(route.message) if route else [name]  # It may have been renamed.
+        if known.isdisjoint(all_names):
             sentence = (
                 f"{dependent} relies on the migration {name}, which the saved schema does not "
                 "list: correct the name, or first release and freeze a build that has it."
@@ -344,13 +364,14 @@ def _overtaking_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
     backfills: list[str] = []
     for name in app.migrations_after(old.get("ids", {})):
         route = app.migrations[name]
-        for other in backfills:
-            if other not in mark_of(route).overtakes:
+        for backfill in backfills:
+            if backfill not in mark_of(route).overtakes:
                 sentence = (
-                    f"The build is refused if the migration {other} starts a backfill before "
+                    f"The build is refused if the migration {backfill} starts a backfill before "
                     f"{name} runs: release {name} later, define it first, or write "
-                    f'@migration(overtakes=["{other}"]).'
+                    f'@migration(overtakes=["{backfill}"]).'
                 )
                 yield Incompatibility("message", route.message_id, False, sentence)
+        # A migration that mentions `for_each` may start a job.
         if "for_each" in names_used_by(app, route):
             backfills.append(name)

@@ -70,8 +70,8 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
         if new.written is old.written or not new.is_strict_under(rules):
             return []
         new = new.numbered(ids_with(new, old, state))
-        # Undo what the trials change in the build's modules, or it would stay on this replica
-        # alone.
+        # The trials run the app's code, which may write to its modules. Only this replica runs
+        # them, so watch the modules, which has those writes undone.
         new.watch_modules(rules)
         try:
             upcaster_trials.try_upcasters(old, new, rules)
@@ -105,6 +105,8 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
 def _skipped_releases(
     saved: Schema, active: Schema, new: App, running: list[str]
 ) -> list[Incompatibility]:
+    """Return the errors for a cluster that has missed releases since the `active` schema, so that
+    their upcasters and migrations would run in another order."""
     try:
         return [each for each in reordered_conversions(saved, active, new, running) if each.breaks]
     except DefinitionError:  # The file describes another app.
@@ -128,11 +130,14 @@ def with_other_reasons(
         new = new.numbered(ids_with(new, old, state))
         if reasons := RefusalReasons.of(old, new, state, record, machine.load):
             refusal = reasons.search(on_batch)
-    return "; ".join(filter(None, [*(each for each in mistakes if each not in refusal), refusal]))
+    # Leave out a mistake that the judge's refusal mentions anyway.
+    other_mistakes = [mistake for mistake in mistakes if mistake not in refusal]
+    return "; ".join(filter(None, [*other_mistakes, refusal]))
 
 
 @contextmanager
 def _loaded(machine: Upgradable, record: BuildRecord) -> Generator[App]:
+    """Load the new build for this block, and the active build again afterwards."""
     assert machine.load is not None and machine.build is not None
     try:
         yield machine.load(record)
@@ -144,10 +149,11 @@ def faulty_upcasters(
     old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
 ) -> Iterator[Incompatibility]:
     """Yield the upcasters that keep state, invent a field, or compare a plain value with a typed one."""
-    named = set(new.removed)
+    # The fields that the App declares as removed, or that its upcasters declare as dropped.
+    dropped = set(new.removed)
     for _, _, versions in upcaster_trials.classes_of(new):
-        named |= Declarations.of(new.removed, versions, 0).drops
-    field_names = {name.rpartition(".")[2] for name in named}
+        dropped |= Declarations.of(new.removed, versions, 0).drops
+    field_names = {name.rpartition(".")[2] for name in dropped}
     yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
     yield from upcaster_trials.invented_fields(old, new, field_names)
     yield from wrong_comparisons(old, new)

@@ -82,6 +82,8 @@ def _in_messages(builds: BuildPair, state: State) -> Iterator[SkippedField]:
 
 
 def _holders_of(id: int, builds: BuildPair, state: State) -> Iterator[str]:
+    """Yield the name of each part of the state, such as the timers, that holds a message of this
+    class."""
     for part in PARTS:
         if id in part.classes(builds.old_classes.schema):
             messages = (message for item in part.items(state, {id}) for message in item.messages)
@@ -114,6 +116,7 @@ def _added_fields(
     for name in hook.computed.keys() & added:
         uses = (at for at, each in enumerate(code) if each.opname in USES and each.argval == name)
         first = next(uses, None)
+        # A hook that reads the field first, as in `if self.total is None`, expects the default.
         if first is not None and code[first].opname != "LOAD_ATTR":
             yield name, is_upcast or not _is_assignment(code, first)
 
@@ -141,7 +144,10 @@ def _is_assignment(code: list[dis.Instruction], at: int) -> bool:
     field."""
     if code[at].opname == "STORE_ATTR":
         return True
-    before = code[:at][-SETTER_DISTANCE_MAX:]
+    # The name is a constant. Look for `setattr(self, "name", value)`: a setter just before the
+    # name, and no further use of the name until POP_TOP discards the call's result.
+    just_before = code[:at][-SETTER_DISTANCE_MAX:]
     rest_of_call = takewhile(lambda each: each.opname != "POP_TOP", code[at + 1 :])
     is_read = any(each.argval == code[at].argval for each in rest_of_call)
-    return any(each.argval in SETTERS for each in before) and not is_read
+    follows_setter = any(each.argval in SETTERS for each in just_before)
+    return follows_setter and not is_read

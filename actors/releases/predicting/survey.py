@@ -23,6 +23,7 @@ class _Walk:
 
     check: ActorCheck
     source: Instances
+    """The live actors of this type, by key. Commands change them between steps."""
     shape: _native.Shape
     left: int
     """The most actors that are still to be examined. Without this limit, the pass might never end
@@ -105,8 +106,10 @@ class Survey:
         builds, actors = self._reasons.builds, self._reasons.state.actors
         lost_classes = builds.old.actor_types.keys() - builds.new.actor_types.keys()
         tables = (table for each in findings.values() for table in each.tables)
-        if not (any(tables) or any(map(actors.get, lost_classes))):
-            # Asking the judge only about the stored messages would make clients wait, and the
-            # switch does that anyway.
+        # Each table lists the actors that have one kind of finding.
+        actors_give_reason = any(tables) or any(actors.get(id) for id in lost_classes)
+        if not actors_give_reason:
+            # Only the stored messages could still cause a refusal. Asking the judge about those
+            # would make clients wait, and the switch asks anyway.
             return ""
         return self._reasons.given(findings, broken_indexes=[])

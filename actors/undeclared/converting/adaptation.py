@@ -18,7 +18,10 @@ An actor may have a million such objects. So all that follows from the names of 
 is worked out once, as a `Fit`.
 
 A *layout* is a stored class together with the names of the stored attributes. A class *names* an
-attribute if it declares the attribute, gives it a default, or assigns it in a method.
+attribute if it declares the attribute, gives it a default, or assigns it in a method. A class is
+*declared* if the App's schema describes it. `former` is the class that the stored objects had in
+the build that wrote them. A *hook* is a method such as `__post_init__`, which may compute fields.
+MISSING stands for an attribute that is not set.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -155,7 +158,9 @@ class Adaptation:
         """Return the defaults of the new fields, of which there may be none. Returns None if the
         objects need more than those and, with `may_drop`, the removal of the homeless attributes."""
         fit, hook = self._fit_of(self.names), self._hook
-        if (fit.homeless and not may_drop) or (hook and (hook.is_needed or fit.lacking)):
+        if fit.homeless and not may_drop:
+            return None
+        if hook and (hook.is_needed or fit.lacking):
             return None
         if not fit.lacking:
             return {}
@@ -180,12 +185,14 @@ class Adaptation:
                 values = (_slot_value(each, stored_name) for each in objects)
             else:
                 values = (_native.attributes_of(each).get(stored_name, MISSING) for each in objects)
-            last = MISSING
-            for value in values:  # Most objects with a default hold the very same one.
-                if value is not last and value is not MISSING and not self._is_default(name, value):
-                    yield Loss(self.cls, name, False)
+            # Most objects with a default hold the very same one, so a repeated value is skipped.
+            previous = MISSING
+            for value in values:
+                needs_look = value is not previous and value is not MISSING
+                if needs_look and not self._is_default(name, value):
+                    yield Loss(self.cls, name, is_left_out=False)
                     break
-                last = value
+                previous = value
 
     def _fit_of(self, names: Names) -> Fit:
         if names not in self._fits:
@@ -204,9 +211,11 @@ class Adaptation:
         outside of its class, and is kept."""
         if self.is_declared:
             return name in self.fields
-        is_gone = name in self.formerly_known and name not in self.known | self.unnamed
-        is_gone |= name in self.new_properties
-        return not is_gone and (name in self.slots or self.cls.__dictoffset__ != 0)
+        is_removed = name in self.formerly_known and name not in self.known | self.unnamed
+        if is_removed or name in self.new_properties:
+            return False
+        has_instance_dict = self.cls.__dictoffset__ != 0
+        return name in self.slots or has_instance_dict
 
     def _to_default(self, names: Names) -> Iterator[str]:
         """Yield the fields that get their default, if an object is given only `names`."""
@@ -230,9 +239,10 @@ class Adaptation:
         }
         expected = self.fields if self.is_declared else sorted(self.known - optional)
         for name in expected:
-            if name not in names and (
-                name in self.fields or not kinds.has_class_default(self.cls, name)
-            ):
+            if name in names:
+                continue
+            # An attribute that is no field may stay unset if a default on the class stands in.
+            if name in self.fields or not kinds.has_class_default(self.cls, name):
                 yield name
 
     # Giving attributes
@@ -242,10 +252,11 @@ class Adaptation:
         objects that it holds may still be empty."""
         self._replace_attributes(instance, dict(zip(self.names, values, strict=True)))
         self._set_defaults(instance, self._fixed)
+        # An object with its own `__hash__` may be hashed as a key before `compute_defaults` runs,
+        # and that hash may read a computed field. So give those fields a provisional value.
         if self._computed and self.cls.__hash__ not in (None, object.__hash__):
             for name in self._computed:
-                # This value only serves the hash, until `compute_defaults`.
-                with suppress(Exception):
+                with suppress(Exception):  # The objects that it reads may still be empty.
                     self._set(instance, name, self._defaults[name].make(instance))
 
     def compute_defaults(self) -> None:
@@ -265,7 +276,8 @@ class Adaptation:
     def give_one(self, instance: object, name: str, value: object) -> None:
         """Do what `give` does, if only the value of one given attribute changes."""
         identity = id(instance)
-        attributes = self.objects[identity][1] | {name: value}
+        _, given_before = self.objects[identity]
+        attributes = given_before | {name: value}
         self.objects[identity] = instance, attributes
         fit = self._fit_of(tuple(attributes))
         if name not in fit.homeless:
@@ -273,8 +285,11 @@ class Adaptation:
         self._set_defaults(instance, fit.to_default)
 
     def _replace_attributes(self, instance: object, attributes: Fields) -> Fit:
-        if known := self.objects.get(id(instance)):
-            for name in known[1].keys() - attributes.keys():
+        """Record the attributes in `objects`, and set those that the class keeps. Remove any that
+        the object was given before and is not given now."""
+        if entry := self.objects.get(id(instance)):
+            _, given_before = entry
+            for name in given_before.keys() - attributes.keys():
                 self._set(instance, name, MISSING)
         self.objects[id(instance)] = instance, attributes
         fit = self._fit_of(tuple(attributes))
@@ -336,7 +351,7 @@ class Adaptation:
         default = self._former_defaults[name]
         # A tracked container has `__shape__`, and its `__class__` gives the plain class.
         cls = value.__class__ if "__shape__" in vars(type(value)) else type(value)
-        if cls in (list, dict, set, tuple):
+        if cls in (list, dict, set, tuple):  # A container counts only if both are empty.
             return not value and type(default) is cls and not default
         if isinstance(value, enum.Enum):
             return isinstance(default, enum.Enum) and default.name == value.name
@@ -346,6 +361,7 @@ class Adaptation:
         """Run the object's hook if it needs that. Raises Unreadable if the object then still
         lacks an attribute that its class expects."""
         hook = self._hook
+        # A hook that is not always needed still runs if a field that it computes was not given.
         if hook and (hook.is_needed or not hook.computed.keys() <= attributes.keys()):
             hook.run(instance, attributes.__contains__)
         for name in fit.lacking:
@@ -387,6 +403,7 @@ def _slot_value(instance: object, name: str) -> object:
 
 
 def _default_without_object(cls: type, name: str) -> object:
+    """Return an attribute's default, as far as it can be made without an instance."""
     if name in kinds.stored_fields(cls):
         with suppress(Exception):  # A factory is the app's code.
             return default_of(cls, name).value_for(None)

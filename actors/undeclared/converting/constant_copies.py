@@ -32,17 +32,18 @@ def read_copy(
 
     `reading_of` tells the reader how to build the objects of each layout in the new build.
     """
+    # The constant itself comes first, followed by the other constants that are copied with it.
     constants = succession.to_copy_with(succession.constant_named(name))
     # The writer stores a marked object by its name, so remove the marks while it runs.
     _native.mark_named(constants, False)
     try:
-        found, objects, entries = _native.write_graph([constants[0]], Forms(former))
+        layouts, objects, serialized = _native.write_graph([constants[0]], Forms(former))
     except TypeError as error:
         raise Unreadable(f"the constant {shown_name(name)} cannot be copied: {error}") from error
     finally:
         _native.mark_named(constants)
-    readings = tuple(map(reading_of, layouts_of(found)))
-    return _native.read_graph(memoryview(entries), len(objects), readings)[0]
+    readings = tuple(map(reading_of, layouts_of(layouts)))
+    return _native.read_graph(memoryview(serialized), len(objects), readings)[0]
 
 
 def shown_name(name: str) -> str:
@@ -73,9 +74,11 @@ def refusal_of_changed(names: Iterable[str], succession: Succession) -> Unreadab
 
 
 def _tables_of(names: Iterable[str], succession: Succession) -> list[str]:
-    """Return the entries of `App(follow=...)` that would cover these names."""
-    lasting = (shown_name(name) for name in names if not succession.has_position(name))
-    return [*dict.fromkeys(match[0] for name in lasting if (match := TABLE.match(name)))]
+    """Return the entries of `App(follow=...)` that would cover these names, each once. A name with
+    a position in a list, such as `shop.SIZES[2]`, cannot be followed."""
+    followable = (shown_name(name) for name in names if not succession.has_position(name))
+    matches = (TABLE.match(name) for name in followable)
+    return [*dict.fromkeys(match[0] for match in matches if match)]
 
 
 def _quoted(tables: list[str]) -> str:

@@ -23,7 +23,10 @@
  *
  * An object is *undeclared* if no annotation gives its type, and *tracked* if its writes are logged. Its *owner
  * number* tells which actor holds it (ownership/owners.h). To *adopt* a value is to make it, and all that it holds, a
- * tracked part of that actor.
+ * tracked part of that actor. A *layout* is a class together with the names of the attributes that an entry
+ * stores, and a *reading* tells the reader how to build the objects of one layout in the new build.
+ *
+ * The file has the stages in their order, each as a function for one entry, and then the methods that Python calls.
  */
 #include "serialized_graph.h"
 
@@ -103,7 +106,8 @@ static int meet(void *context, size_t number)
     return 1;
 }
 
-/* Return whether an entry's counterpart is complete, and was read from these same bytes. */
+/* Return whether an entry's counterpart is complete, and was read from these same bytes. An entry with `needs` is not
+ * complete: the reader has put off adding its keys until they can be hashed (`hash_keys`). */
 static int is_up_to_date(const struct graph_copy *self, size_t number, const uint8_t *bytes, size_t length)
 {
     if (!has_counterpart(self, number) || self->reader.entries[number].needs)
@@ -117,7 +121,7 @@ static int write_original(struct graph_copy *self, size_t number)
 {
     struct writer *writer = &self->writer;
     size_t offset = (size_t)(writer->at - writer->start);
-    if (is_watched_dict(original_of(self, number))) {
+    if (is_watched_dict(original_of(self, number))) { /* something refers directly to an object's __dict__ */
         PyErr_SetString(PyExc_TypeError, "the __dict__ of an object has a place of its own");
         return 0;
     }
@@ -138,6 +142,7 @@ static int write_original(struct graph_copy *self, size_t number)
 
 /* Reading */
 
+/* Clear a counterpart that is a container. It stops being tracked, and so has to be claimed again. */
 static int empty_container(struct graph_copy *self, size_t number)
 {
     PyObject *container = counterpart_of(self, number);
@@ -159,6 +164,8 @@ static int remove_attributes(const struct layout *layout, PyObject *object)
     return 1;
 }
 
+/* Give a stale entry an empty counterpart. A counterpart from the round before is reused, since others refer to it.
+ * That is impossible if the original has got another class, or is a function, so the copy then fails. */
 static int empty_counterpart(struct graph_copy *self, size_t number)
 {
     struct graph_reader *reader = &self->reader;
@@ -167,15 +174,18 @@ static int empty_counterpart(struct graph_copy *self, size_t number)
     if (!has_counterpart(self, number))
         return make_empty(reader, number);
     const struct layout *former = &reader->layouts[reader->entries[number].layout];
-    if (!locate_entry(reader, number))
+    if (!locate_entry(reader, number)) /* this updates the entry from the bytes of this round */
         return 0;
-    if (reader->layouts[reader->entries[number].layout].class != former->class || former->kind == A_FUNCTION) {
+    const struct layout *current = &reader->layouts[reader->entries[number].layout];
+    if (current->class != former->class || former->kind == A_FUNCTION) {
         PyErr_SetString(PyExc_TypeError, "an object has got another class or name");
         return 0;
     }
     return former->kind == AN_OBJECT ? remove_attributes(former, counterpart_of(self, number)) : empty_container(self, number);
 }
 
+/* Fill the counterpart of a stale entry. Every counterpart, stale or not, gets its original's serial number
+ * (serials.c). */
 static int fill_counterpart(struct graph_copy *self, size_t number)
 {
     set_serial(counterpart_of(self, number), serial_of(original_of(self, number)));
@@ -209,6 +219,7 @@ static int claim_counterpart(struct graph_copy *self, size_t number)
     return claim(shape, counterpart, counterpart);
 }
 
+/* Check and adopt the parts of a stale, claimed counterpart. */
 static int adopt_counterpart(struct graph_copy *self, size_t number)
 {
     if (!self->progress[number].is_stale || !self->progress[number].is_claimed)
@@ -307,19 +318,20 @@ static PyObject *begin_reading(PyObject *object, PyObject *arguments)
 }
 
 /* Add the keys that the reader has postponed (graph_reader.c). That is only done in the last round, when all objects
- * are from the same moment. */
+ * are from the same moment: a hash that mixed the states of different moments could be wrong. An entry's `needs` say
+ * what it has postponed, and the entries that the actor no longer leads to need nothing any more. */
 static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
 {
     struct graph_copy *self = (struct graph_copy *)object;
     struct graph_reader *reader = &self->reader;
-    unsigned int needs = NOTHING;
+    unsigned int all_needs = NOTHING;
     for (size_t number = 0; number < self->known_count; number++) {
         if (is_dropped(self, number))
             reader->entries[number].needs = NOTHING;
-        needs |= reader->entries[number].needs;
+        all_needs |= reader->entries[number].needs;
     }
     /* A `__hash__` may cache something in any object, which then has to be adopted again. */
-    for (size_t number = 0; needs && number < self->known_count; number++)
+    for (size_t number = 0; all_needs && number < self->known_count; number++)
         self->progress[number].is_stale = 1;
     if (!meet_needs(reader, self->known_count))
         return NULL;

@@ -2,6 +2,10 @@
 
 It follows both graphs side by side, so it handles cycles, and notices when a shared object has become
 two. The order of a dict's keys counts, but not the order of attributes.
+
+Throughout, `one` is a value of the first graph, and `other` is the value at the same location in
+the second. A value's *parts* are the values to which it refers directly, each under a *label* that
+says where (object_graph.py). MISSING stands for a part that one graph lacks.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -76,6 +80,7 @@ class _Comparison:
             if not _are_equal(one, other):
                 self._note(one, other, where)
             return
+        # An object that is met again must have the same counterpart, or its sharing was lost.
         if anatomy.can_change(one):
             if id(one) in self._counterparts:
                 if self._counterparts[id(one)] is not other:
@@ -91,11 +96,15 @@ class _Comparison:
         parts, other_parts = anatomy.parts_of(one), anatomy.parts_of(other)
         for label in parts | other_parts:
             role, name = label
-            is_named = role is Role.ATTRIBUTE and type(one) is not MethodType
-            inner = (str(one.__class__.__name__), name) if is_named else where
-            pair = parts.get(label, MISSING), other_parts.get(label, MISSING)
-            if not (is_named and self._is_supplied_by_class(type(one), name, *pair)):
-                yield *pair, inner
+            # A difference is reported under the nearest attribute. The `__self__` of a bound method
+            # does not count as one.
+            is_attribute = role is Role.ATTRIBUTE and type(one) is not MethodType
+            nearest = (str(one.__class__.__name__), name) if is_attribute else where
+            part = parts.get(label, MISSING)
+            other_part = other_parts.get(label, MISSING)
+            if is_attribute and self._is_supplied_by_class(type(one), name, part, other_part):
+                continue
+            yield part, other_part, nearest
         if isinstance(one, dict | Table) and _has_other_order(parts, other_parts):
             self._found.setdefault(where, Difference(self._described(one), "one in another order"))
         if isinstance(one, defaultdict) and isinstance(other, defaultdict):
@@ -149,10 +158,10 @@ def _outline(value: Any) -> object:
 
 
 def _has_other_order(parts: Parts, other_parts: Parts) -> bool:
-    items, other_items = (
-        [key for role, key in each if role is Role.ITEM] for each in (parts, other_parts)
-    )
-    return items != other_items and {*items} == {*other_items}
+    """Return whether two dicts have the same plain keys, but in another order."""
+    keys = [key for role, key in parts if role is Role.ITEM]
+    other_keys = [key for role, key in other_parts if role is Role.ITEM]
+    return keys != other_keys and {*keys} == {*other_keys}
 
 
 def _zone_of(moment: datetime) -> object:

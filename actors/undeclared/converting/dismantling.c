@@ -6,6 +6,9 @@
  *
  * This destroys the objects, whoever else refers to them. It is safe only for an actor that has passed to the new
  * build as a serialized graph, since the state then shares none of its objects.
+ *
+ * Each mutable object of an actor has that actor's *owner number* (owners.h), and `is_actors` tells whether a number
+ * is some actor's. That is how the actor's own objects are told from classes, constants and the like.
  */
 #include "serialized_graph.h"
 
@@ -25,7 +28,10 @@ static int add_part(PyObject *part, void *context)
         forget_object(part);
         return PyList_Append(self->waiting, part);
     }
-    return is_link(part) && !PyDict_Check(part) ? Py_TYPE(part)->tp_traverse(part, add_part, self) : 0;
+    /* A *link*, such as a tuple, has no owner number, but may lead to objects that have one. */
+    if (is_link(part) && !PyDict_Check(part))
+        return Py_TYPE(part)->tp_traverse(part, add_part, self);
+    return 0;
 }
 
 /* List an object's parts, and drop its references to them. An actor that something else still refers to is left

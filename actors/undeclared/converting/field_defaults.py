@@ -56,7 +56,7 @@ def default_of(cls: Any, name: str) -> FieldDefault:
         return _of_model(cls.model_fields[name])
     if attrs.has(cls):
         default: Any = attrs.fields_dict(cls)[name].default
-        if not hasattr(default, "takes_self"):
+        if not hasattr(default, "takes_self"):  # It is no `attrs.Factory`.
             return _constant(default)
         if default.takes_self:
             return FieldDefault(default.factory, is_computed=True)

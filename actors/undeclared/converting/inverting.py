@@ -57,7 +57,13 @@ def invert(
     is_undeclared: Callable[[str], bool],
 ) -> Inverted:
     """Run the inverses down to `version`. `is_undeclared` tells which of the actor's fields hold
-    undeclared values in the older build. Raises UpcastFailed."""
+    undeclared values in the older build. Raises UpcastFailed.
+
+    Each step undoes one version. Its inverse is either for the actor itself, and converts `fields`,
+    or for a class of objects, and adds to `results`. The actor's inverses get the fields in
+    `plain_bodies` as dicts and lists, and its other fields as objects. The *census* lists all
+    objects of the copy (reference_census.c).
+    """
     steps = range(version, versions.current)[::-1]
     anatomy, census = Anatomy(shapes), _native.Census(copy, forms)
     objects = {name: value for name, value in anatomy.attributes(copy) if name in versions.fields}
@@ -72,8 +78,10 @@ def invert(
             for instance, attributes in results.values():  # This inverse may read other objects.
                 _show_attributes(instance, attributes)
             for instance in (each for each in census.entries() if issubclass(type(each), cls)):
-                known = results.get(id(instance))
-                attributes = known[1] if known else dict(anatomy.attributes(instance))
+                if id(instance) in results:
+                    _, attributes = results[id(instance)]
+                else:
+                    attributes = dict(anatomy.attributes(instance))
                 lowered = versions.lower_once(step, attributes, attributes.keys())
                 results[id(instance)] = instance, lowered
 
@@ -82,9 +90,8 @@ def invert(
         undeclared or refers to one of the copy's objects."""
         if is_undeclared(name):
             return True
-        return any(
-            map(census.has, ObjectGraph([fields[name]], anatomy, census.has).values.values())
-        )
+        graph = ObjectGraph([fields[name]], anatomy, is_opaque=census.has)
+        return any(map(census.has, graph.values.values()))
 
     # A step without a class is an inverse of the actor itself. Only then are there returned fields,
     # which travel either with the copy (`linked`) or as plain values.
@@ -93,10 +100,10 @@ def invert(
     plain = {name: fields[name] for name in fields if has_own_step and name not in linked}
     classes = dict.fromkeys(type(instance) for instance, _ in results.values())
     return Inverted(
-        [copy, [*results.values()], linked],
-        [*map(shapes.names.name_of, classes)],
-        decode_any(encode(plain)) if has_own_step else None,
-        versions.reinterpreted_since(version),
+        root=[copy, [*results.values()], linked],
+        classes=[*map(shapes.names.name_of, classes)],
+        plain_fields=decode_any(encode(plain)) if has_own_step else None,
+        reinterpreted=versions.reinterpreted_since(version),
     )
 
 
@@ -127,13 +134,17 @@ class Downcasting(Upcasting):
 
     @override
     def _upcast(self, is_stored: IsStored) -> None:
+        """Give each object its result, and then the actor its own. An `Adaptation` fits the loaded
+        objects of one class to the older build, and keeps each object with its attributes."""
         for instance, attributes in self.results:
             if adaptation := self._adaptations.get(id(instance)):  # Otherwise its class is gone.
-                self._stored[id(instance)] = adaptation.objects[id(instance)][1]
+                _, loaded_attributes = adaptation.objects[id(instance)]
+                self._stored[id(instance)] = loaded_attributes
                 names = renamed(attributes, adaptation.cls, adaptation.former, adaptation.new_names)
                 adaptation.give(instance, dict(zip(names, attributes.values(), strict=True)))
-        actor = self._adaptations[id(self.instance)]
+        actor_adaptation = self._adaptations[id(self.instance)]
         if self.plain:
-            self._lowered(self.plain)
-            self._raise(self.plain, self.fields, is_stored, actor.former)
-        actor.give(self.instance, actor.objects[id(self.instance)][1] | self.restored)
+            self._lowered(self.plain)  # No upcaster gets the result, but `_raise` needs this step.
+            self._raise(self.plain, self.fields, is_stored, actor_adaptation.former)
+        _, actor_attributes = actor_adaptation.objects[id(self.instance)]
+        actor_adaptation.give(self.instance, actor_attributes | self.restored)

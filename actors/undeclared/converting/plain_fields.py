@@ -12,7 +12,13 @@ actors of a version, whatever fields the class gains later. It gets objects only
 an undeclared location, and for a field that has no plain form because it holds a cycle, a very
 long chain, or an instance of a subclass.
 
-To *lower* a field is to turn it into plain values, and to *raise* it is to turn it back.
+To *lower* a field is to turn it into plain values, and to *raise* it is to turn it back. A
+location is *undeclared* if no annotation fixes the type of its value, and `shapes.is_open` tells
+whether a field has such a location. A *record* is an instance of a dataclass or a similar class.
+
+`plain_bodies` runs first, and encodes the fields that have a plain form. `PlainFields.lowered` then
+decodes them for the upcasters, and `PlainFields.raised` takes their result. Each returned field
+gets its loaded objects back, or is decoded to its declared type, or stays as it was returned.
 """
 
 from collections import Counter
@@ -62,20 +68,23 @@ def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
     return shapes.may_hold_undeclared(actor) and any(base in shapes.classes for base in bases)
 
 
-def _stored_locations(graph: ObjectGraph, shapes: Shapes) -> int:
+def _count_stored_references(graph: ObjectGraph, shapes: Shapes) -> int:
     """Count the references as a restored replica has them, where each reference to a value without
     identity has its own copy."""
-    count, seen, waiting = 1, set[int](), [graph.root]
+    count = 1  # The reference to the root.
+    seen = set[int]()
+    waiting = [graph.root]
     while waiting:
         for part in graph.parts[id(waiting.pop())].values():
             count += 1
-            if id(part) not in seen or _is_value(part.__class__, shapes):
+            if id(part) not in seen or _lacks_identity(part.__class__, shapes):
                 seen.add(id(part))
                 waiting.append(part)
     return count
 
 
-def _is_value(cls: type, shapes: Shapes) -> bool:
+def _lacks_identity(cls: type, shapes: Shapes) -> bool:
+    """Return whether a class's instances have no identity, so that a snapshot never shares one."""
     if cls in shapes.classes:
         return not shapes.has_identity(cls)
     return issubclass(cls, tuple | frozenset)
@@ -87,10 +96,11 @@ def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
     graph = ObjectGraph([value], Anatomy(shapes))
     if _has_subclass(graph, shapes, actor):
         return False
-    level, room = [graph.root], REPEATS_MAX * _stored_locations(graph, shapes)
+    level = [graph.root]
+    references_left = REPEATS_MAX * _count_stored_references(graph, shapes)
     for _ in range(DEPTH_MAX):
-        room -= sum(len(graph.parts[id(holder)]) for holder in level)
-        if room < 0 or not level:
+        references_left -= sum(len(graph.parts[id(holder)]) for holder in level)
+        if references_left < 0 or not level:
             break
         level = [part for holder in level for part in graph.parts[id(holder)].values()]
     return not level
@@ -132,21 +142,25 @@ class PlainFields:
     ) -> Fields:
         """Turn the last upcaster's result back into objects, and give its fields the
         `new_names`."""
-        locations = cache(lambda: ObjectGraph(result, anatomy).locations)
+        # The counts take a walk through the whole result, so they are made only on demand.
+        reference_counts = cache(lambda: ObjectGraph(result, anatomy).locations)
         raised: Fields = {}
         for (name, value), field in zip(result.items(), new_names, strict=True):
             raised[field] = value
             if name in self.replaced and self._keeps_objects(name, field, value):
                 del self.replaced[name]
                 raised[field] = self._objects[name]
-            elif self._needs_decoder(field, value, anatomy, is_stored, locations):
+            elif self._needs_decoder(field, value, anatomy, is_stored, reference_counts):
                 self.decoded[name] = value
                 raised[field] = self.decoder_of(field)(encode(value))
         return raised
 
     def _keeps_objects(self, name: str, field: str, value: object) -> bool:
-        """Tell whether a field keeps its loaded objects. A field that the upcasters have left alone
-        is treated as if there were no upcasters."""
+        """Tell whether a field keeps its loaded objects, because the upcasters have left it alone.
+
+        `name` is the field's stored name, and `field` its new one. A declared field of an actor
+        that was a tree never keeps its objects: it is decoded, as it would be in a tree.
+        """
         is_declared = self._is_field(field) and not self.shapes.is_open(self.actor, field)
         with suppress(*ENCODING_ERRORS):
             is_untouched = encode(value) == encode(self.replaced[name])
@@ -162,7 +176,7 @@ class PlainFields:
         value: object,
         anatomy: Anatomy,
         is_stored: IsStored,
-        locations: Callable[[], Counter[int]],
+        reference_counts: Callable[[], Counter[int]],
     ) -> bool:
         """Tell whether a returned field should be decoded, which turns its dicts into records.
         Decoding would also copy objects and forget their classes, so it is skipped where that
@@ -170,9 +184,9 @@ class PlainFields:
         if not self._is_field(field):
             return False
         graph = ObjectGraph([value], anatomy, is_stored)
-        _, *inner = graph.values.values()
+        _, *nested = graph.values.values()  # The first is the list around the value.
         # A copy of an object that the actor already had would lose its other references.
-        if any(map(is_stored, inner)):
+        if any(map(is_stored, nested)):
             return False
         # A field with an undeclared location is decoded only if it is all plain values, and nothing
         # in it is shared.
@@ -181,11 +195,13 @@ class PlainFields:
                 part for each in graph.values.values() for part in anatomy.parts_of(each).values()
             )
             is_plain = PLAIN.issuperset(map(type, parts))
-            return is_plain and not any(locations()[id(each)] > 1 for each in inner)
+            return is_plain and not any(reference_counts()[id(each)] > 1 for each in nested)
         # A declared field is decoded, unless that would lose a subclass or separate a shared
         # record. Sharing does not count in an actor that was a tree.
-        records = (each for each in inner if is_record(each.__class__) and anatomy.can_change(each))
-        shares_records = any(locations()[id(each)] > 1 for each in records)
+        records = (
+            each for each in nested if is_record(each.__class__) and anatomy.can_change(each)
+        )
+        shares_records = any(reference_counts()[id(each)] > 1 for each in records)
         is_copy_wrong = shares_records and not self.is_tree
         return not (is_copy_wrong or _has_subclass(graph, self.shapes, self.actor))
 

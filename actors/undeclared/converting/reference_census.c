@@ -7,6 +7,9 @@
  * To walk the actor, it runs the writer of serialized graphs and drops the bytes. So a census counts exactly the
  * references that a snapshot would store. It keeps alive every object that it has met. It runs only between
  * commands, so no undo log is active.
+ *
+ * The writer calls each object with an identity an *entry*, and numbers the entries as it meets them. The root is
+ * entry 0. A value without identity, such as a tuple, is no entry, and is written as a part of its holder.
  */
 #include "serialized_graph.h"
 
@@ -18,8 +21,8 @@ struct census {
     struct writer writer;
     struct object_map values; /* the values without identity that it has met; see `struct writer` */
     struct object_map named;  /* the classes and constants that it has met */
-    size_t *locations;           /* for each entry's number, how many references lead to it */
-    size_t count, capacity;
+    size_t *reference_counts; /* for each entry's number, how many references lead to it */
+    size_t count, capacity;   /* the number of entries, and the room in `reference_counts` */
     /* The rest is used only by a census that keeps the holders. */
     int keeps_holders;
     size_t holder; /* the number of the entry that is being walked */
@@ -56,10 +59,14 @@ static int group_holders(struct census *self)
     size_t start = 0;
     for (size_t number = 0; number < self->count; number++) {
         self->ends[number] = start;
-        start += self->locations[number];
+        start += self->reference_counts[number];
     }
-    for (size_t at = 0; at < self->references_count; at++)
-        self->holders[self->ends[self->references[at].target]++] = self->references[at].holder;
+    /* Each `ends[number]` is the start of its group so far, and advances to the end as the group is filled. */
+    for (size_t at = 0; at < self->references_count; at++) {
+        struct reference reference = self->references[at];
+        self->holders[self->ends[reference.target]] = reference.holder;
+        self->ends[reference.target]++;
+    }
     free(self->references);
     self->references = NULL;
     return 1;
@@ -71,17 +78,17 @@ static int count_reference(void *context, size_t number)
     struct census *self = context;
     if (number == self->capacity) {
         size_t capacity = self->capacity ? 2 * self->capacity : CAPACITY_FIRST;
-        size_t *locations = realloc(self->locations, capacity * sizeof *locations);
-        if (!locations)
+        size_t *counts = realloc(self->reference_counts, capacity * sizeof *counts);
+        if (!counts)
             return PyErr_NoMemory() != NULL;
-        self->locations = locations;
+        self->reference_counts = counts;
         self->capacity = capacity;
     }
     if (number == self->count) {
-        self->locations[number] = 0;
+        self->reference_counts[number] = 0;
         self->count++;
     }
-    self->locations[number]++;
+    self->reference_counts[number]++;
     return !self->keeps_holders || note_holder(self, number);
 }
 
@@ -99,16 +106,16 @@ static int count_references(struct census *self, PyObject *root, PyObject *forms
         PyObject *entry = PyList_GET_ITEM(writer->entries, at);
         self->holder = (size_t)at;
         done = entry == barrier || write_entry(writer, entry);
-        writer->at = writer->start;
+        writer->at = writer->start; /* drop the bytes */
     }
     return done && (!self->keeps_holders || group_holders(self));
 }
 
 /* Return how many references to an object the census has counted. */
-static size_t locations_of(const struct census *self, PyObject *object)
+static size_t references_to(const struct census *self, PyObject *object)
 {
     const struct mapped *entry = find_object(&self->writer.numbers, object, 0, NULL);
-    return entry ? self->locations[entry->number] : 0;
+    return entry ? self->reference_counts[entry->number] : 0;
 }
 
 /* For Python */
@@ -118,10 +125,10 @@ static PyTypeObject *census_type;
 static PyObject *has_met(PyObject *object, PyObject *value)
 {
     const struct census *self = (struct census *)object;
-    return PyBool_FromLong(locations_of(self, value) || find_object(&self->values, value, 0, NULL));
+    return PyBool_FromLong(references_to(self, value) || find_object(&self->values, value, 0, NULL));
 }
 
-static PyObject *count_of(PyObject *self, PyObject *value) { return PyLong_FromSize_t(locations_of((struct census *)self, value)); }
+static PyObject *count_of(PyObject *self, PyObject *value) { return PyLong_FromSize_t(references_to((struct census *)self, value)); }
 
 static PyObject *number_of(PyObject *self, PyObject *value)
 {
@@ -138,7 +145,9 @@ static PyObject *holders_of(PyObject *object, PyObject *value)
     if (!entry)
         return PyList_New(0);
     /* The first reference to the root is the census's own, and has no holder. */
-    size_t count = self->locations[entry->number] - (entry->number == 0);
+    size_t count = self->reference_counts[entry->number];
+    if (entry->number == 0)
+        count--;
     const size_t *holders = self->holders + self->ends[entry->number] - count;
     PyObject *new_list = PyList_New((Py_ssize_t)count);
     for (size_t at = 0; new_list && at < count; at++)
@@ -148,6 +157,7 @@ static PyObject *holders_of(PyObject *object, PyObject *value)
 
 static PyObject *list_entries(PyObject *self, PyObject *Py_UNUSED(unused)) { return PySequence_List(((struct census *)self)->writer.entries); }
 
+/* List the shared entries that have fewer references in a later census, as pairs (object, references lost). */
 static PyObject *displaced_in(PyObject *object, PyObject *arguments)
 {
     const struct census *self = (struct census *)object;
@@ -156,13 +166,13 @@ static PyObject *displaced_in(PyObject *object, PyObject *arguments)
         return NULL;
     PyObject *new_list = PyList_New(0);
     for (size_t number = 0; new_list && number < self->count; number++) {
-        if (self->locations[number] < 2)
+        if (self->reference_counts[number] < 2)
             continue;
         PyObject *entry = PyList_GET_ITEM(self->writer.entries, (Py_ssize_t)number);
-        size_t left = locations_of((struct census *)later, entry);
-        if (left >= self->locations[number])
+        size_t left = references_to((struct census *)later, entry);
+        if (left >= self->reference_counts[number])
             continue;
-        PyObject *new_pair = Py_BuildValue("On", entry, (Py_ssize_t)(self->locations[number] - left));
+        PyObject *new_pair = Py_BuildValue("On", entry, (Py_ssize_t)(self->reference_counts[number] - left));
         if (!new_pair || PyList_Append(new_list, new_pair) < 0)
             Py_CLEAR(new_list);
         Py_XDECREF(new_pair);
@@ -191,7 +201,7 @@ static void end_census(PyObject *object)
     end_writer(&self->writer);
     free_objects(&self->values);
     free_objects(&self->named);
-    free(self->locations);
+    free(self->reference_counts);
     free(self->references);
     free(self->holders);
     free(self->ends);

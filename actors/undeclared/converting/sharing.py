@@ -13,6 +13,11 @@ The release is then refused, unless an upcaster names one of the attributes in `
 
 `Sharing` handles every case, by taking all objects apart before and after the upcasters.
 `Replacements` handles the usual case at a fraction of that cost, and declines the rest.
+
+An object's *parts* are the objects to which it refers directly, and it is their *holder*. A *label*
+is a pair of a role and a name or key, and says where the holder keeps a part. An `ObjectGraph`
+(object_graph.py) has these by `id`, and its `locations` count the references to each object.
+`Anatomy.can_change` tells whether sharing matters for an object at all.
 """
 
 from collections import defaultdict
@@ -71,24 +76,23 @@ class Sharing:
         successions, unexplained = self._successions(after)
         for identity in displaced:
             original, found = self._shared[identity], successions[identity]
-            # All references are to get `successors[0]`. That is the original if the actor still
-            # holds it, and otherwise its first successor.
-            kept = [original] if identity in after.values else []
-            successors = [*kept, *(each.successor for each in found)]
+            # All references are to get the same object, `united`. That is the original if the actor
+            # still holds it, and otherwise its first successor.
+            united = original if identity in after.values or not found else found[0].successor
             # A reference without a successor may simply have been deleted. But if a new object of
             # the same class has appeared elsewhere, that may be its successor.
             has_vanished = len(found) + after.locations[identity] < before.locations[identity]
             is_doubtful = has_vanished and type(original) in unexplained
-            if is_doubtful or not all(self._can_become(each, successors[0]) for each in found):
+            if is_doubtful or not all(self._can_become(each, united) for each in found):
                 self._refuse_unless_named(original, reinterpreted)
                 continue
             for holder, (role, name), successor in found:
-                if successor is successors[0]:
+                if successor is united:
                     continue
                 if role is Role.ATTRIBUTE:
-                    set_attribute(holder, name, successors[0])
+                    set_attribute(holder, name, united)
                 else:
-                    holder[name] = successors[0]
+                    holder[name] = united
 
     def _successions(self, after: ObjectGraph) -> tuple[dict[int, list[Succession]], set[type]]:
         """Return the new successors of each shared object, and the classes of the new objects that
@@ -97,21 +101,26 @@ class Sharing:
         before = self._before
         successions = defaultdict[int, list[Succession]](list)
         # Walk both graphs side by side. A pair has the ids of an old object and of the object that
-        # has its place now, which may be the same one.
+        # stands for it now, which may be the same one.
         pairs = {(id(before.root), id(before.root))}
         waiting = [*pairs]
-        for old, new in waiting:  # The list grows during the loop.
-            for label, part in before.parts[old].items():
-                now = after.parts[new].get(label)
-                is_new = now is not None and id(now) not in before.values
-                if is_new and id(part) in self._shared and self._anatomy.can_change(now):
-                    successions[id(part)].append(Succession(after.values[new], label, now))
-                heir = now if is_new else part
-                if id(heir) in after.values and (id(part), id(heir)) not in pairs:
-                    pairs.add((id(part), id(heir)))
-                    waiting.append((id(part), id(heir)))
-        others = after.values.keys() - before.values.keys() - {new for _, new in pairs}
-        return successions, {type(after.values[each]) for each in others}
+        for old_holder_id, new_holder_id in waiting:  # The list grows during the loop.
+            for label, old_part in before.parts[old_holder_id].items():
+                new_part = after.parts[new_holder_id].get(label)
+                is_new = new_part is not None and id(new_part) not in before.values
+                if is_new and id(old_part) in self._shared and self._anatomy.can_change(new_part):
+                    holder = after.values[new_holder_id]
+                    successions[id(old_part)].append(Succession(holder, label, new_part))
+                # Go on with the new object that has replaced the part, or else with the part itself
+                # if the actor still holds it anywhere.
+                counterpart = new_part if is_new else old_part
+                pair = id(old_part), id(counterpart)
+                if id(counterpart) in after.values and pair not in pairs:
+                    pairs.add(pair)
+                    waiting.append(pair)
+        new_ids = after.values.keys() - before.values.keys()
+        unpaired_ids = new_ids - {new_id for _, new_id in pairs}
+        return successions, {type(after.values[identity]) for identity in unpaired_ids}
 
     def _can_become(self, succession: Succession, united: object) -> bool:
         """Return whether a reference leads to `united` already, or can be made to without
@@ -128,7 +137,8 @@ class Sharing:
         attributes that lead to it is `reinterpreted`."""
         attributes = self._attributes_leading_to(original)
         full_names = [f"{owner}.{name}" for owner, name in attributes]
-        if any(each in reinterpreted for each in (*full_names, *(name for _, name in attributes))):
+        short_names = [name for _, name in attributes]
+        if any(name in reinterpreted for name in (*full_names, *short_names)):
             return
         kind = original.__class__.__name__
         raise UpcastFailed(
@@ -160,34 +170,47 @@ value. The value is None if the attribute or its holder is gone."""
 class Replacements:
     """The shared objects that upcasters have replaced or dropped in the attributes that they return.
 
-    It needs only the counts of references, and each upcast object's attributes from before and after.
-    If those explain every reference that a shared object has lost, no other object needs a look."""
+    It needs only two *censuses*, which count the references to each object (reference_census.c),
+    and each upcast object's attributes from before and after. If those attributes explain every
+    reference that a shared object has lost, no other object needs a look.
+    """
 
     def __init__(self, before: _native.Census, after: _native.Census, anatomy: Anatomy) -> None:
         self._before = before
         self._after = after
         self._anatomy = anatomy
         self._displaced = [
-            each for each in before.displaced_in(after) if anatomy.can_change(each[0])
+            (original, lost)
+            for original, lost in before.displaced_in(after)
+            if anatomy.can_change(original)
         ]
+        """Each displaced object, with the number of references that it has lost."""
 
     def unite(
         self,
         upcast: Iterable[tuple[object, Fields, Fields]],
         set_attribute: Callable[[Any, str, Any], None],
     ) -> bool:
-        """Unite the successors of each shared object, or return False if that takes `Sharing`. `upcast`
-        has each object that an upcaster got, with its attributes from before and after."""
+        """Unite the successors of each shared object, or return False if the case needs `Sharing`.
+        `upcast` has each object that an upcaster got, with its attributes from before and after."""
         changes = self._changes_in(upcast)
         for original, lost in self._displaced:
             # `lost` counts the references that the original has lost. Decline unless the upcast
             # attributes account for all of them. Also decline if one has no successor while a new
             # object of the same class exists, which may be that successor.
-            found = [each for each in changes[id(original)] if self._is_successor(each[2])]
+            changed = changes[id(original)]
+            found = [
+                (holder, name, value)
+                for holder, name, value in changed
+                if self._is_successor(value)
+            ]
             is_doubtful = len(found) < lost and type(original) in self._new_classes
-            if is_doubtful or len(changes[id(original)]) != lost:
+            if is_doubtful or len(changed) != lost:
                 return False
-            united = original if self._after.has(original) or not found else found[0][2]
+            if self._after.has(original) or not found:
+                united = original
+            else:
+                _, _, united = found[0]  # The first successor.
             likeness = Likeness(united, self._anatomy)
             for holder, name, successor in found:
                 if not likeness.holds_for(successor):
@@ -203,9 +226,9 @@ class Replacements:
         for holder, stored, returned in upcast:
             is_held = self._after.has(holder)
             for name, value in stored.items():
-                now = returned.get(name) if is_held else None
-                if now is not value and (found := changes.get(id(value))) is not None:
-                    found.append((holder, name, now))
+                new_value = returned.get(name) if is_held else None
+                if new_value is not value and id(value) in changes:
+                    changes[id(value)].append((holder, name, new_value))
         return changes
 
     def _is_successor(self, value: object) -> bool:
@@ -214,6 +237,7 @@ class Replacements:
 
     @cached_property
     def _new_classes(self) -> set[type]:
+        """The classes of the objects that the upcasters have created."""
         _root, *entries = self._after.entries()
         return {*map(type, filterfalse(self._before.has, entries))}
 
@@ -252,23 +276,25 @@ class Likeness:
         return True
 
     def _has_same_parts(self, candidate: object) -> bool:
+        """Walk the candidate and the model side by side, and tell whether all their parts match.
+        Sets are compared whole, since their members have no positions by which to pair them."""
         anatomy = self._anatomy
         seen: set[tuple[int, int]] = set()
         waiting: list[tuple[Any, Any]] = [(candidate, self._model)]
-        for one, other in waiting:  # The list grows during the loop.
-            if one is other or (id(one), id(other)) in seen:
+        for value, model_value in waiting:  # The list grows during the loop.
+            if value is model_value or (id(value), id(model_value)) in seen:
                 continue
-            if type(one) is not type(other):
+            if type(value) is not type(model_value):
                 return False
-            if not anatomy.has_parts(one) or isinstance(one, set | frozenset):
-                if one != other:
+            if not anatomy.has_parts(value) or isinstance(value, set | frozenset):
+                if value != model_value:
                     return False
                 continue
-            seen.add((id(one), id(other)))
-            if id(other) not in self._model_parts:
-                self._model_parts[id(other)] = anatomy.parts_of(other)
-            parts, other_parts = anatomy.parts_of(one), self._model_parts[id(other)]
-            if [*parts] != [*other_parts]:
+            seen.add((id(value), id(model_value)))
+            if id(model_value) not in self._model_parts:
+                self._model_parts[id(model_value)] = anatomy.parts_of(model_value)
+            parts, model_parts = anatomy.parts_of(value), self._model_parts[id(model_value)]
+            if [*parts] != [*model_parts]:
                 return False
-            waiting += zip(parts.values(), other_parts.values(), strict=True)
+            waiting += zip(parts.values(), model_parts.values(), strict=True)
         return True

@@ -17,6 +17,9 @@ So there are up to two attempts:
 An `Adaptation` (adaptation.py) fits the loaded objects of one class to the new build. Its `objects`
 map each object's `id` to a pair, whose item 1 has the object's attributes, and `give` replaces
 those attributes. A *homeless* attribute is a stored one that the class no longer has.
+
+To *lower* the actor's fields is to turn them into plain values, and to *raise* them is to turn them
+back into objects. `versions.steps` maps each version to its upcaster's name and function.
 """
 
 import decimal
@@ -68,20 +71,28 @@ class Upcasting:
         return Anatomy(self.loading.shapes, self._attributes_of)
 
     def _attributes_of(self, value: object) -> Fields | None:
+        """Return the attributes that an object was last given, including the homeless ones, or None
+        if it has no adaptation."""
         adaptation = self._adaptations.get(id(value))
-        return adaptation and adaptation.objects[id(value)][1]
+        if adaptation is None:
+            return None
+        _, attributes = adaptation.objects[id(value)]
+        return attributes
 
     def run_counting_references(self) -> None:
         """Run the upcasters and finish the loading. Raises SharingAtRisk if a shared object may
         have lost a reference."""
+        # Count the homeless values too, since an upcaster may move one back into the actor.
         homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
         before = self._census_of([self.instance, *homeless])
         self._upcast(before.has)
         after = self._census_of([self.instance])
         if before.displaced_in(after):
             replacements = Replacements(before, after, self._anatomy)
-            may_count = RUNNING_ENTRY.rules.replacements_counted
-            if not (may_count and replacements.unite(self._results(), self._set_attribute)):
+            if not RUNNING_ENTRY.rules.replacements_counted:  # Older rules lack this shortcut.
+                raise SharingAtRisk
+            is_united = replacements.unite(self._results(), self._set_attribute)
+            if not is_united:
                 raise SharingAtRisk
         self._finish()
 
@@ -140,6 +151,8 @@ class Upcasting:
         for step, cls in zip(self.steps, classes, strict=True):
             # None in `classes` stands for an upcaster of the actor itself.
             if cls and None in classes and any(issubclass(each, cls) for each in declared):
+                # Advise a release that stops before this step. If it is the first step, advise one
+                # that stops before the actor's upcaster instead.
                 first = step if step > self.steps.start else self.steps[classes.index(None)]
                 raise UpcastFailed(
                     f"{self.versions.steps[step][0]} converts a declared class, which one release "
@@ -169,13 +182,15 @@ class Upcasting:
         """Lower the actor's fields. As in a tree, they still have the names under which they were
         stored."""
         adaptation = self._adaptations[id(self.instance)]
-        attributes = self._stored[id(self.instance)] = adaptation.objects[id(self.instance)][1]
+        _, attributes = adaptation.objects[id(self.instance)]
+        self._stored[id(self.instance)] = attributes
         return plain.lowered(dict(zip(adaptation.stored_names, attributes.values(), strict=True)))
 
     def _upcast_actor(self, step: int, fields: Fields) -> Fields:
         """Run an upcaster of the actor itself, and return the new fields."""
         assert self.plain is not None
         bodies = self.plain.bodies
+        # These fields have no plain form, so the upcaster gets them as objects.
         objects = [name for name in self.plain.stored_names if name not in bodies]
         try:
             return self.versions.lift_objects(step, fields, plain=fields.keys() - objects)
@@ -202,9 +217,17 @@ class Upcasting:
         values, and need not fit their classes. The actor itself is never replaced, so the long walk
         is skipped if no other record is adapted."""
         actor = type(self.instance)
-        records = [
-            each for each in self.loading.adaptations if each.is_declared and each.cls is not actor
+        of_records = [
+            adaptation
+            for adaptation in self.loading.adaptations
+            if adaptation.is_declared and adaptation.cls is not actor
         ]
-        kept = ObjectGraph(self.instance, self._anatomy).values if records else ()
-        for each in records:
-            each.objects = {key: found for key, found in each.objects.items() if key in kept}
+        if not of_records:
+            return
+        still_held = ObjectGraph(self.instance, self._anatomy).values
+        for adaptation in of_records:
+            adaptation.objects = {
+                identity: entry
+                for identity, entry in adaptation.objects.items()
+                if identity in still_held
+            }

@@ -12,8 +12,11 @@
  *
  * Only the app's own code is checked, and only in an app with undeclared values. own_code.py prepares that code in
  * three ways. It *marks* each module with a global, gives it `checked_hash` under the name `hash`, and has its
- * classes *watched*, which means that `watched_hash` becomes their hash slot. The mark is False in a library of the
- * build, which may ask for the `id()` of code, and of containers that are not stored.
+ * classes *watched*, which means that `watched_hash` becomes their hash slot. The mark is False in a library that is
+ * a part of the build. Such a library gets more freedom: it may ask for the `id()` of anything callable, and of a
+ * container that is not in the state.
+ *
+ * The last part of the file is separate. It lets a release hash some objects by their addresses for a while.
  */
 #include "graph.h"
 
@@ -111,18 +114,27 @@ static int is_hashing(void)
 
 /* hash() */
 
-/* Set `has_used_address` if a value, or a part of a tuple or a frozenset, is hashed by its address. `is_cached` is
- * not NULL inside a tuple or a frozenset that has cached its hash. Python will not hash such parts again, so the
- * watched ones are hashed here. This is a `visitproc`. */
-static int note_addresses(PyObject *value, void *is_cached)
+/* Set `has_used_address` if a value, or a part of a tuple or a frozenset, is hashed by its address. This is a
+ * `visitproc`, and returns -1 with an exception.
+ *
+ * A watched object normally sets the flag itself, when Python hashes it. But Python does not hash the parts of a
+ * frozenset again, nor those of a tuple that has cached its hash. `caching_holder` is such a container around the
+ * value, or NULL if there is none. Inside one, the watched objects are hashed here. */
+static int note_addresses(PyObject *value, void *caching_holder)
 {
     hashfunc hash = Py_TYPE(value)->tp_hash;
-    if (hash == PyTuple_Type.tp_hash)
-        return PyTuple_Type.tp_traverse(value, note_addresses, ((PyTupleObject *)value)->ob_hash == -1 ? is_cached : value);
+    if (hash == PyTuple_Type.tp_hash) {
+        int has_cached_hash = ((PyTupleObject *)value)->ob_hash != -1;
+        return PyTuple_Type.tp_traverse(value, note_addresses, has_cached_hash ? value : caching_holder);
+    }
     if (hash == PyFrozenSet_Type.tp_hash)
         return PyFrozenSet_Type.tp_traverse(value, note_addresses, value);
-    has_used_address |= hash == PyBaseObject_Type.tp_hash || PyMethod_Check(value) || PyCFunction_Check(value);
-    return hash == watched_hash && is_cached && watched_hash(value) == -1 ? -1 : 0;
+    if (hash == PyBaseObject_Type.tp_hash || PyMethod_Check(value) || PyCFunction_Check(value))
+        has_used_address = 1;
+    if (hash != watched_hash || !caching_holder)
+        return 0;
+    Py_hash_t result = watched_hash(value); /* only for its effect on the flag */
+    return result == -1 ? -1 : 0;
 }
 
 /* The `hash` of the app's modules. Its error is a RuntimeError, since code that catches TypeError would take that to
@@ -131,7 +143,8 @@ static PyObject *checked_hash(PyObject *Py_UNUSED(module), PyObject *value)
 {
     int had_used_address = has_used_address;
     has_used_address = 0;
-    Py_hash_t hash = is_app_with_undeclared_running() && note_addresses(value, NULL) ? -1 : PyObject_Hash(value);
+    int status = is_app_with_undeclared_running() ? note_addresses(value, NULL) : 0;
+    Py_hash_t hash = status != 0 ? -1 : PyObject_Hash(value);
     int is_address = has_used_address;
     has_used_address |= had_used_address;
     if (hash == -1)
@@ -153,13 +166,15 @@ static int is_copying(void)
     return is_copying;
 }
 
-/* A stored container has a tracked class, or is watched. */
+/* Return whether a value is callable, or is a list, dict or set outside of the state. A container in the state fails
+ * one of the two tests: it has a subclass that logs its writes, or it has the owner number of an actor (owners.h). */
 static int is_code_or_local_container(PyObject *value)
 {
     int is_container = PyList_CheckExact(value) || PyDict_CheckExact(value) || PySet_CheckExact(value);
     return PyCallable_Check(value) || (is_container && !is_actors(owner_number(value)));
 }
 
+/* Raise TypeError and return 0 if the running code may not call `id(value)`. */
 int check_use_of_id(PyObject *value)
 {
     PyObject *mark = running_mark();
@@ -173,7 +188,9 @@ int check_use_of_id(PyObject *value)
     return 0;
 }
 
-/* Releases */
+/* Releases. A stored object may be the key of a dict, and its new `__hash__` may read an attribute that an upcaster has
+ * yet to give it. serializing/codec.py then loads the actor with such objects hashed by address, and hashes them
+ * properly afterwards. */
 
 /* Call a function while the first `count` of these classes hash their instances by address. Each level of the
  * recursion replaces one class's hash slot, and restores it afterwards. */
