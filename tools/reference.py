@@ -90,6 +90,7 @@ SAID_IN_INTRODUCTION = re.compile(
     r"|\s+Default:\s+the\s+project's\."
     r"|\s+By\s+default\s+it\s+is\s+`app`\s+under\s+`\[run\]`\s+in\s+leftfold\.toml\."
 )
+"""Matches the phrases of an option's help that the page's introduction makes needless."""
 USUAL_JSON_HELP = re.compile(r"Print (the \w+|all metrics) as one JSON object\.")
 METRICS_OF_EVERY_PROCESS = "parked_seconds|awake_seconds|gc_seconds"
 
@@ -107,17 +108,25 @@ def cli_page() -> str:
 
 
 def _command_blocks(title: str, summary: str, command: Any) -> Iterator[str]:
+    """Yield the Markdown blocks of a command, and then of its subcommands. `command` is an App of
+    cyclopts, the command line parser.
+
+    An option is described in full, unless the page describes it under another command (`shared`),
+    or in the introduction (`common`). Those options are only listed, with a link.
+    """
     yield from (f"### {title}", summary)
     if command.default_command is not None:
         arguments = command.assemble_argument_collection(parse_docstring=True)
         shown = [argument for argument in arguments if argument.show]
-        other, names = SHARED_OPTIONS.get(title.removeprefix("leftfold "), ("", ""))
-        shared = [argument for argument in shown if argument.parameter.name[0] in names.split()]
-        assert len(shared) == len(names.split()), f"{title} lacks one of {names}"
+        other_command, shared_names = SHARED_OPTIONS.get(title.removeprefix("leftfold "), ("", ""))
+        shared = [
+            argument for argument in shown if argument.parameter.name[0] in shared_names.split()
+        ]
+        assert len(shared) == len(shared_names.split()), f"{title} lacks one of {shared_names}"
         own = [argument for argument in shown if argument not in shared]
         lines = [_option(argument) for argument in own if not _is_common(argument)]
         if shared:
-            link = f"[`{other}`](#leftfold-{other})"
+            link = f"[`{other_command}`](#leftfold-{other_command})"
             lines.append(f"- As for {link}: {'; '.join(map(_names, shared))}")
         if common := [_names(argument) for argument in own if _is_common(argument)]:
             lines.append(f"- [Common options](#common-options): {'; '.join(common)}")
@@ -164,6 +173,8 @@ def metrics_page() -> str:
     kinds = "|".join(kind.replace("_ns", "_seconds") for kind in RING_HELP)
     for family in _metric_families():
         name = family.name + ("_total" if family.type == "counter" else "")
+        # A name begins with leftfold_PROCESS_. The metrics that every ring or every process has
+        # get one row for all, with placeholders in the name.
         group = name.split("_")[1]
         if ring := re.fullmatch(rf"leftfold_{group}_(?:{rings})_({kinds})", name):
             name, group = f"leftfold_PROCESS_RING_{ring[1]}", "rings"

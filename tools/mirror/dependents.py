@@ -55,6 +55,7 @@ VIEW = """
 SELECT pg_get_viewdef(ev_class), ev_action::text FROM pg_rewrite
 WHERE ev_class = %s AND rulename = '_RETURN'"""
 NAME = r'(?:\w+|"(?:[^"]|"")+")'
+"""The pattern of an SQL identifier, with or without quotes."""
 COMPARES_ROWS = re.compile(r"\b(?:SELECT DISTINCT(?! ON )|EXCEPT|INTERSECT|UNION(?! ALL))\b")
 """Matches the operations that compare whole rows, and so use a column without naming it again."""
 HIDES_NAMES = re.compile(r"\{SUBLINK|:aliascolnames \(|:alias \{ALIAS :aliasname \S+ :colnames \(")
@@ -89,7 +90,9 @@ class Dependent:
 
 
 def dependents_of(session: Session, oid: int, column: str | None = None) -> list[Dependent]:
-    """Return the dependents of a table or a view, or only of one of its columns."""
+    """Return the dependents of a table or a view, or only of one of its columns. The mirror's own
+    triggers, indexes and constraints, whose names begin with OWN, are left out.
+    """
     rows = session.run(DEPENDENTS, {"oid": oid, "column": column})
     return [Dependent(text, Kind(kind), view) for text, kind, view in rows if OWN not in text]
 
@@ -109,16 +112,16 @@ def needing_values(session: Session, oid: int, column: str) -> list[Dependent]:
     the column is not among them, but whatever is built on that view is checked in turn.
     """
     needing: list[Dependent] = []
-    for each in dependents_of(session, oid, column):
-        if each.kind is Kind.OTHER:
-            needing.append(each)
-        elif each.kind is Kind.VIEW:
-            assert each.view is not None
-            names = _names_shown(session, each.view, column)
+    for dependent in dependents_of(session, oid, column):
+        if dependent.kind is Kind.OTHER:
+            needing.append(dependent)
+        elif dependent.kind is Kind.VIEW:
+            assert dependent.view is not None
+            names = _names_shown(session, dependent.view, column)
             if not names:
-                needing.append(each)
+                needing.append(dependent)
             for name in names:
-                needing += needing_values(session, each.view, name)
+                needing += needing_values(session, dependent.view, name)
     return needing
 
 
@@ -136,9 +139,11 @@ def _names_shown(session: Session, view: int, column: str) -> list[str]:
         return []
     start = OUTERMOST_ITEM if HIDES_NAMES.search(tree) else ANY_ITEM
     name = session.value("SELECT quote_ident(%s)", column)
-    item = re.compile(rf"(?m)(?:{start})(?:{NAME}\.)?{re.escape(name)}(?: AS ({NAME}))?,?$")
-    shown = {alias or name for alias in item.findall(definition)}
-    words = set(re.findall(NAME, item.sub("", definition)))
-    if name in words or shown & words:
+    # This matches an item that is only the column, as in `price,` or `orders.price AS cost,`.
+    plain_item = re.compile(rf"(?m)(?:{start})(?:{NAME}\.)?{re.escape(name)}(?: AS ({NAME}))?,?$")
+    shown_names = {alias or name for alias in plain_item.findall(definition)}
+    names_elsewhere = set(re.findall(NAME, plain_item.sub("", definition)))
+    if name in names_elsewhere or shown_names & names_elsewhere:
         return []
-    return [session.value("SELECT (parse_ident(%s))[1]", each) for each in sorted(shown)]
+    # parse_ident takes the quotes off again.
+    return [session.value("SELECT (parse_ident(%s))[1]", shown) for shown in sorted(shown_names)]

@@ -41,7 +41,9 @@ CHANGED_MAX = 500_000
 WRITTEN_MAX = 2_000_000
 """Beyond this many written objects, all actors count as changed."""
 AWAITED_SNAPSHOTS_MAX = 4
+"""The most digests that wait for the replica to finish its snapshots. The oldest is dropped."""
 Actor = tuple[int, bytes]
+"""The id of an actor's type, and the actor's encoded key."""
 Digests = dict[int, bytes]
 """The digest of the actors of each type."""
 
@@ -102,11 +104,12 @@ class Follower:
                 raise StartOver("an operator has skipped a command")
             self.machine.extend(history)
             last = self._last_applied()
-            # The logic process publishes this before it applies a later entry. It is read after
-            # `last`, so no snapshot up to `last` is begun unseen.
-            snapshot = self._counter("snapshot_begun_index")
-            if self.machine.state.index <= snapshot <= last:
-                self._replay_to(snapshot)
+            # The logic process publishes the index of a snapshot before it applies a later entry.
+            # The index is read after `last`, so if the replica has begun a snapshot at `last` or
+            # earlier, the counter already shows it.
+            snapshot_index = self._counter("snapshot_begun_index")
+            if self.machine.state.index <= snapshot_index <= last:
+                self._replay_to(snapshot_index)
                 self._note_digests()
             self._replay_to(last)
         # If the log is really damaged, the next start reports that.
@@ -148,7 +151,7 @@ class Follower:
         history = self._history
         acknowledged = history.acknowledged.index_up_to(history.last)
         applied = max(acknowledged, self._counter("applied_index"))
-        # A restored directory has no such record until its replica starts.
+        # A directory that was restored from a backup records no progress until its replica starts.
         committed = max(history.committed, history.earliest or 0)
         return min(committed, applied) if applied else committed
 
@@ -164,11 +167,17 @@ class Follower:
                 advance(entry.index - first + 1)
 
     def _replay(self, entry: EntryHeader, body: memoryview) -> None:
+        """Apply one entry, and add the actors that it changes to `_changed`. If the machine may not
+        have listed them all, or if there are too many, count all actors as changed.
+        """
         machine, observed = self.machine, self._observed
-        state, build, quarantined = machine.state, machine.build, len(machine.state.quarantined)
+        state, build = machine.state, machine.build
+        quarantined_count = len(state.quarantined)
         machine.replay(entry, body)
         is_release = machine.state is not state or machine.build != build
-        is_repair = entry.kind == EntryKind.QUARANTINE or len(state.quarantined) != quarantined
+        is_repair = (
+            entry.kind == EntryKind.QUARANTINE or len(state.quarantined) != quarantined_count
+        )
         # The machine lists the changed actors only if it uses transactions, and only up to a limit.
         is_observed = machine.active_rules.transactions and len(observed) < OBSERVED_MAX
         if is_release or is_repair or not is_observed:
@@ -182,6 +191,7 @@ class Follower:
         observed.clear()
 
     def _note_digests(self) -> None:
+        """Hash the actors as they are now, to compare them later with the replica's snapshot."""
         index = self.machine.state.index
         if index <= self.checked_index or index in self._digests:
             return
@@ -191,6 +201,7 @@ class Follower:
             del self._digests[min(self._digests)]
 
     def _compare_with_snapshots(self) -> None:
+        """Compare the noted digests with those of the replica's snapshots that are complete."""
         if not self._digests:
             return
         for index, file in open_snapshots(self._history.directory).items():
@@ -210,12 +221,18 @@ class Follower:
 
 
 def _actor_digests(snapshot: Iterable[bytes]) -> Digests:
+    """Hash the actors in a snapshot, by type.
+
+    A snapshot is a series of records: headers, then the actors, and then the rest of the state. An
+    ACTORS record has many actors of one type, and a PART has items of one actor's large container.
+    """
     hashers: dict[int, blake2b] = defaultdict(blake2b)
     for kind, _, payload in snapshot_format.split(snapshot):
         if kind > snapshot_format.Kind.PART:
             break
         if kind >= snapshot_format.Kind.ACTORS:  # Both kinds begin with the actor type.
-            hashers[snapshot_format.ACTORS.unpack_from(payload)[0]].update(payload)
+            actor_type = snapshot_format.ACTORS.unpack_from(payload)[0]
+            hashers[actor_type].update(payload)
     return {actor_type: hasher.digest() for actor_type, hasher in hashers.items()}
 
 

@@ -29,10 +29,15 @@ class Freshness:
 
     directory: Path
     _observed_s: float = field(default=0.0, init=False)
+    """The monotonic time of the last call of `observe`."""
     _in_touch_s: float = field(factory=time.monotonic, init=False)
+    """The monotonic time at which the replica was last in touch."""
     _trouble: str = field(default="", init=False)
+    """Why the replica was out of touch at the last observation; empty if it was in touch."""
     _activity: object = field(default=None, init=False)
+    """Counters of the consensus process, as last observed. They keep changing while it runs."""
     _time_ns: int = field(default=0, init=False)
+    """The argument of the last call of `complete_at_s`."""
 
     def observe(self) -> None:
         """Note whether the replica is in touch with its cluster now."""
@@ -51,11 +56,13 @@ class Freshness:
     def complete_at_s(self, time_ns: int) -> float:
         """Return the moment, on the monotonic clock, up to which the entries are complete, given
         the time of the last entry that was read."""
-        is_idle, self._time_ns = time_ns == self._time_ns, time_ns
+        is_idle = time_ns == self._time_ns
+        self._time_ns = time_ns
         if is_idle and not self._trouble:
             return self._observed_s
         # Use the last entry's time even while entries keep arriving, since a slow follower's
         # entries are already old when they arrive.
+        # The entry's time is on the wall clock, so go back by its age on the monotonic clock.
         return time.monotonic() - max(0.0, time.time() - time_ns / NS_PER_S)
 
     def _find_trouble(self) -> str:

@@ -7,6 +7,11 @@ such *stored objects* has a table too, and so do the containers in them (objects
 Each table and column also has *labels*: its names in the app, such as `Ledger.accounts`, the
 current name first and then the former ones. Users select or omit it by a label, and the mirror
 recognizes it by a label after a release has renamed it.
+
+`layouts_of` builds the tables: `_layout` those of actors and their dicts, and `_class_layout` those
+of stored objects. object_layouts.py adds the tables of containers with `items_layout`. `Names`,
+from `leftfold sql`, hands out names that do not collide. Here it is always created for EVERYTHING,
+since there is no SQL statement whose needs could narrow it.
 """
 
 from collections import Counter
@@ -43,7 +48,9 @@ class Column:
     """The column's labels, without its table's. The labels of leftfold's own columns are in
     parentheses."""
     field: str = ""
-    """The attribute of a row that it shows; empty for the row itself, or for a key."""
+    """The attribute that the column shows. It is empty for a key, and for a column that shows a
+    dict's value as a whole.
+    """
     is_reference: bool = False
     """Whether it shows an actor's field as the tables of objects would: an object as its id,
     instead of as JSON. This is the option --references.
@@ -52,7 +59,7 @@ class Column:
 
 OTHERS = UNNAMED
 OTHERS_COLUMN = Column(OTHERS, JSONB, (OTHERS,), OTHERS)
-"""The attributes of an object that its class's code does not name."""
+"""The column `_other`, with the attributes of an object that its class's code does not name."""
 
 
 @frozen
@@ -73,7 +80,9 @@ class Layout:
     name: str
     source: ActorTable | ObjectTable
     scopes: tuple[Labels, ...]
-    """The labels of the class, and then the labels of each field on the way to the dict."""
+    """The labels of the class, and then the labels of each field on the way to the dict. For
+    example: (("Ledger",), ("Ledger.accounts",)).
+    """
     keys: tuple[Column, ...]
     """The columns that identify a row: `key`, or for a dict `id`, `key` and `item_key`. The first
     is the primary key.
@@ -98,11 +107,16 @@ class Layout:
     @cached_property
     def fields(self) -> tuple[str, ...]:
         """The attributes that have a column of their own."""
-        return tuple(column.field for column in self.values[: len(self.values) - self.has_others])
+        return tuple(column.field for column in self.named_values)
+
+    @property
+    def named_values(self) -> tuple[Column, ...]:
+        """The value columns without `_other`."""
+        return self.values[:-1] if self.has_others else self.values
 
     @property
     def columns(self) -> tuple[Column, ...]:
-        """All columns, in the order of a line."""
+        """All columns, in the order in which a row is sent to PostgreSQL."""
         return self.keys + self.values
 
     @property
@@ -121,15 +135,20 @@ def layouts_of(app: App) -> list[Layout]:
     for own in (POSITION_TABLE, LONG_KEYS_TABLE):
         names.prefixed(own, f"({own})", is_ours=True)
     tables = actor_tables(app, names).items()
+    # A keyless type only stands in for the actor of the app's functions, and gets no table.
     layouts = [_layout(name, source) for name, source in tables if not source.actor.is_keyless]
+    # `is_always` is set for an actor class that may hold values of undeclared types.
     if not any(actor.graph_codec.is_always for actor in app.actor_types.values()):
         return layouts
     classes = Values(app).stored_classes()
-    counts = Counter([*(cls.__name__ for cls in classes), *(each.labels[0] for each in layouts)])
+    name_counts = Counter(cls.__name__ for cls in classes)
+    name_counts.update(layout.labels[0] for layout in layouts)
     for cls in classes:
-        module = f"{cls.__module__}." if counts[cls.__name__] > 1 else ""
-        # After `import Card as Account`, naming the class Account must not select Card too.
-        former = (name for name in class_names(app, cls) if name not in counts)
+        # Classes that share a name are told apart by their modules.
+        module = f"{cls.__module__}." if name_counts[cls.__name__] > 1 else ""
+        # A former name or an alias is no label if it is some table's current name. After `import
+        # Card as Account`, naming the class Account must not select Card too.
+        former = (name for name in class_names(app, cls) if name not in name_counts)
         labels = tuple(module + name for name in (cls.__name__, *former))
         name = names.spare(cls.__name__, f"{cls.__module__}.{cls.__qualname__}")
         layouts.append(_class_layout(app, name, cls, labels))
@@ -137,7 +156,9 @@ def layouts_of(app: App) -> list[Layout]:
 
 
 def class_names(app: App, cls: type) -> Labels:
-    """Return the name of a stored class, and then its former ones."""
+    """Return the name of a stored class, its former names, and then any other names under which
+    the app's modules hold it.
+    """
     names = app.shapes.names
     renamed = (old for old, new in names.renames.classes.items() if new == cls.__name__)
     aliases = (
@@ -190,19 +211,29 @@ def _class_layout(app: App, name: str, cls: type, labels: Labels) -> Layout:
 
 def predecessors(wanted: Mapping[str, Labels], stored: Mapping[str, Labels]) -> dict[str, str]:
     """Map each wanted name to the stored name that shares a label with it. Stored labels include
-    the former ones, so a rollback undoes a rename."""
+    the former ones, so a rollback undoes a rename.
+
+    Both arguments map the names of tables, or of columns, to their labels: `wanted` for the build
+    that is to be mirrored, and `stored` for the build before it.
+    """
     found: dict[str, str] = {}
-    free = dict(stored)
-    for count in (1, None):  # Match by the current labels first, and then by any.
+    unmatched = dict(stored)
+    # Match by the current labels first, and then by any.
+    for compared in (slice(1), slice(None)):
         for name, labels in wanted.items():
-            same = [old for old in free if not set(labels[:count]).isdisjoint(free[old][:count])]
-            if same and name not in found:
-                found[name] = same[0]
-                del free[same[0]]
+            if name in found:
+                continue
+            for stored_name, stored_labels in unmatched.items():
+                if set(labels[compared]) & set(stored_labels[compared]):
+                    found[name] = stored_name
+                    break
+            if name in found:
+                del unmatched[found[name]]
     return found
 
 
 def _layout(name: str, source: ActorTable) -> Layout:
+    """Return the table of an actor class, or of one of its dicts."""
     kind, names = simplified(source.kind), Names(EVERYTHING, [])
     values: list[Column] = []
     if isinstance(kind, info.DataclassType):
@@ -213,18 +244,20 @@ def _layout(name: str, source: ActorTable) -> Layout:
             labels = field_labels(kind.cls, declared.name)
             values.append(Column(_folded(column), column_type(declared.type), labels, labels[0]))
 
-    def own(column: str, declared: info.Type) -> Column:
+    def own_column(column: str, declared: info.Type) -> Column:
+        """Return a column that leftfold names. A field of the same name keeps that name."""
         label = f"({column})"
         return Column(names.prefixed(column, label, is_ours=True), column_type(declared), (label,))
 
-    keys = [own("key", info.type_info(source.actor.key))]
-    if source.item_key is not None:
-        keys = [own("id", info.UUIDType()), *keys, own("item_key", source.item_key)]
-        values = values or [own("value", kind)]
+    keys = [own_column("key", info.type_info(source.actor.key))]
+    if source.item_key is not None:  # The table shows a dict.
+        keys = [own_column("id", info.UUIDType()), *keys, own_column("item_key", source.item_key)]
+        values = values or [own_column("value", kind)]
     return Layout(_folded(name), source, _scopes(source), tuple(keys), tuple(values))
 
 
 def _scopes(source: ActorTable) -> tuple[Labels, ...]:
+    """Return the value of `Layout.scopes`, by following the path from the actor to the dict."""
     cls = source.actor.cls
     declared: Labels = vars(cls)["__actor__"].names
     scopes = [declared or (cls.__name__,)]
@@ -242,6 +275,7 @@ def field_labels(cls: type, name: str) -> Labels:
 
 
 def _joined(outer: Labels, inner: Iterable[str]) -> Labels:
+    """Return every combination `owner.name`. The one with both current names comes first."""
     return tuple(f"{owner}.{name}" for name in inner for owner in outer)
 
 

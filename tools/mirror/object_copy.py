@@ -13,6 +13,9 @@ For example, `book.levels = {100: [a, b]}` gives the table of the items of `leve
 the keys (100, 0) and (100, 1). Containers that lie deeper get no rows of their own, so a change is
 located by at most two keys.
 
+In the code, a `Node` is an object or a container in a graph, and `Cells` turns the values of one
+actor's graph into the cells of rows. A `holder` is the id of the object that holds a container.
+
 For each changed actor, `_follow` updates the graph, and handles what the update reports: objects
 that are gone (`_remove`), objects that are new (`_add`), and attributes that were written
 (`_refresh`). An object whose class has changed moves to another table, so it is removed and added.
@@ -57,7 +60,7 @@ class ObjectCopy:
     _item_ids: dict[tuple[Node, str], ItemIds] = field(factory=dict, init=False)
     """The rows that exist for the container in each attribute, by object and attribute name."""
     _used: dict[ObjectRows, None] = field(factory=dict[ObjectRows, None], init=False)
-    """The tables of items whose attribute has held a container."""
+    """The tables of items whose attribute has held a container, as an ordered set."""
 
     def __attrs_post_init__(self) -> None:
         layouts = self.layouts
@@ -76,10 +79,16 @@ class ObjectCopy:
         return [*self._of_classes.values(), *self._used]
 
     def keep_stored_tables(self, stored_types: Mapping[str, str]) -> None:
-        """Keep each table of items that exists, even while no object has such a container."""
-        for rows in (rows for of_class in self._of_items.values() for rows in of_class.values()):
-            if not stored_types.keys().isdisjoint(rows.layout.labels_of(rows.layout.values[0])):
-                self._used[rows] = None
+        """Keep each table of items that exists, even while no object has such a container.
+
+        `stored_types` has the type of each column that exists in PostgreSQL, by label. So a table
+        exists if its first value column is listed there.
+        """
+        for tables_of_class in self._of_items.values():
+            for rows in tables_of_class.values():
+                labels = rows.layout.labels_of(rows.layout.values[0])
+                if any(label in stored_types for label in labels):
+                    self._used[rows] = None
 
     def catch_up(self, changed: Mapping[int, list[bytes]], writes: Writes) -> None:
         """Follow the writes to these actors. Repeating a call changes nothing."""
@@ -99,10 +108,14 @@ class ObjectCopy:
         """Make the rows of one actor's changes pending. The graph is updated if the actor is still
         the same instance, and is otherwise removed or built anew.
         """
-        instance, cells = self.state.actors[actor.id].get(key), self._cells.get((actor.id, key))
+        instance = self.state.actors[actor.id].get(key)
+        cells = self._cells.get((actor.id, key))
         if cells is not None and cells.graph.root.value is instance:
             update = cells.graph.update(writes)
-            self._remove(cells, {node: node.cls for node in update.removed} | update.former_classes)
+            # `former_classes` has the objects whose class has changed. Their rows leave the former
+            # class's table, and join the new class's if the objects are still in the graph.
+            removed = {node: node.cls for node in update.removed}
+            self._remove(cells, removed | update.former_classes)
             reclassed = (
                 node for node in update.former_classes if id(node.value) in cells.graph.nodes
             )
@@ -127,7 +140,7 @@ class ObjectCopy:
             if rows := self._of_classes.get(cls):
                 rows.pending[cells.id_of(node)] = None
             for name, rows in self._of_items.get(cls, {}).items():
-                _forget(rows, self._item_ids.pop((node, name), {}))
+                _remove_items(rows, self._item_ids.pop((node, name), {}))
 
     def _add(self, cells: Cells, nodes: Iterable[Node]) -> None:
         for node in nodes:
@@ -140,7 +153,8 @@ class ObjectCopy:
         the attribute itself has changed. With one, an item of its container has, and with two, an
         item inside that item.
         """
-        rows, container = self._of_items.get(node.cls, {}).get(name), cells.container_in(node, name)
+        rows = self._of_items.get(node.cls, {}).get(name)
+        container = cells.container_in(node, name)
         # The object's own row changes, unless the change is inside a container whose items have
         # their own table.
         if rows is None or container is None or not keys:
@@ -150,26 +164,33 @@ class ObjectCopy:
         ids = self._item_ids.get((node, name))
         # The container is new, gone or replaced: replace the rows of all its items.
         if ids is None or container is None or not keys:
-            _forget(rows, self._item_ids.pop((node, name), {}))
+            _remove_items(rows, self._item_ids.pop((node, name), {}))
             self._put_items(cells, node, name, rows)
             return
         key, holder = keys[0], cells.id_of(node)
-        item, inner_ids = container.get(False, key), ids.get(key)
+        item = container.get(is_attribute=False, label=key)
+        inner_ids = ids.get(key)
         inner = cells.flattened(item)
         # One item has changed, or is not flattened both before and now: replace all of its rows.
         if len(keys) == 1 or inner is None or not isinstance(inner_ids, dict):
-            _forget(rows, {key: ids.pop(key)} if key in ids else {})
+            if key in ids:
+                _remove_items(rows, {key: ids.pop(key)})
             if item is not ABSENT:
                 ids[key] = _put_item(rows, cells, holder, key, item)
             return
         # One item inside a flattened item has changed: replace only that row.
-        if keys[1] in inner_ids:
-            rows.remove_item(inner_ids.pop(keys[1]))
-        if (value := inner.get(False, keys[1])) is not ABSENT:
-            row = ItemRow(*map(cells.of, (key, keys[1], value)))
-            inner_ids[keys[1]] = _put_row(rows, cells, holder, row)
+        inner_key = keys[1]
+        if inner_key in inner_ids:
+            rows.remove_item(inner_ids.pop(inner_key))
+        value = inner.get(is_attribute=False, label=inner_key)
+        if value is not ABSENT:
+            row = ItemRow(cells.of(key), cells.of(inner_key), cells.of(value))
+            inner_ids[inner_key] = _put_row(rows, cells, holder, row)
 
     def _put_object(self, cells: Cells, node: Node) -> None:
+        """Make an object's own row pending, if its class is mirrored. The row's last cell has the
+        attributes without a column of their own.
+        """
         rows = self._of_classes.get(node.cls)
         if rows is None:
             return
@@ -184,8 +205,10 @@ class ObjectCopy:
         )
 
     def _put_items(self, cells: Cells, node: Node, name: str, rows: ObjectRows) -> None:
+        """Make the rows of all items pending, if the attribute `name` holds a container."""
         if container := cells.container_in(node, name):
-            self._used[rows], holder = None, cells.id_of(node)
+            holder = cells.id_of(node)
+            self._used[rows] = None
             self._item_ids[node, name] = {
                 key: _put_item(rows, cells, holder, key, item)
                 for key, item in labeled(container.items)
@@ -211,27 +234,41 @@ def _put_item(
 
 
 def _put_row(rows: ObjectRows, cells: Cells, holder: str, row: ItemRow) -> str:
+    """Make one row of an item pending, and return its id, which derives from the holder and the
+    keys.
+    """
     # `repr` refuses an integer of thousands of digits, and `hex` does not.
     keys = [[hex(key)] if type(key) is int else key for key in (row.item_key, row.inner_key)]
     return rows.add_item(repr((holder, *keys)), (holder, cells.key, *row, {}))
 
 
-def _forget(rows: ObjectRows, ids: ItemIds) -> None:
-    for each in ids.values():
-        for id in each.values() if isinstance(each, dict) else [each]:
-            rows.remove_item(id)
+def _remove_items(rows: ObjectRows, ids: ItemIds) -> None:
+    """Make the removal of these items' rows pending."""
+    for item_id in ids.values():
+        if isinstance(item_id, dict):  # The item is flattened.
+            for inner_id in item_id.values():
+                rows.remove_item(inner_id)
+        else:
+            rows.remove_item(item_id)
 
 
 def _written_attributes(changes: list[Change]) -> Iterator[Written]:
-    """Follow each change in a container up to the attributes that hold that container."""
+    """Follow each change in a container up to the attributes that hold that container.
+
+    A `Place` is a location in the graph: the node that holds it, whether it is an attribute or an
+    item, and its name, key or position. Each waiting location comes with the keys that lead from
+    it down to the change.
+    """
     waiting: list[tuple[Place, tuple[Any, ...]]] = [(change.place, ()) for change in changes]
     seen: set[tuple[Place, tuple[Any, ...]]] = set()
     for (node, is_attribute, label), keys in waiting:  # The loop appends to this list.
         if is_attribute:
             yield node, label, keys
             continue
-        # Go up to each place that holds this container. Keep only the two outermost keys.
-        for place in node.referrers:
-            if (step := (place, (label, *keys)[:2])) not in seen:
+        # Go up to each location that holds this container. Keep only the two outermost keys.
+        outer_keys = (label, *keys)[:2]
+        for referrer in node.referrers:
+            step = referrer, outer_keys
+            if step not in seen:
                 seen.add(step)
                 waiting.append(step)

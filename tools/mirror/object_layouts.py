@@ -7,6 +7,14 @@ field of an undeclared type shows its objects as ids instead of as JSON.
 Guarantee: an omitted attribute is in no column. It is hidden in its class, in the subclasses, and
 in every class of the same name. A column that would show whole objects with such an attribute is
 refused.
+
+A `Layout` describes one table, and its *labels* are its current and former names in the app
+(layout.py). `ObjectLayouts` does its work when it is created:
+
+1. It chooses the selected tables, and takes the hidden attributes out of them (`hidden`).
+2. With --references, it replaces JSON columns with columns of ids (`_with_references`).
+3. It adds a table for the items of each attribute's container (`_items_layouts`).
+4. It checks the guarantee for the remaining columns of actors (`_refuse_whole_objects`).
 """
 
 from collections.abc import Iterator
@@ -59,7 +67,9 @@ class ObjectLayouts:
         of_actors = [layout for layout in chosen if not layout.is_of_objects]
         omitted = _fields_in(chosen_whole) - _fields_in(chosen)
         self._hidden_fields = {(cls, name) for _, cls, name in omitted}
-        self.of_classes = [self._visible(layout) for layout in chosen if layout.is_of_objects]
+        self.of_classes = [
+            self._without_hidden_columns(layout) for layout in chosen if layout.is_of_objects
+        ]
         mirrored = dict.fromkeys(_source(layout).actor for layout in of_actors)
         # Objects are followed only if a table shows them or their ids, and only in the actor
         # classes that may hold undeclared values (`is_always`).
@@ -67,7 +77,8 @@ class ObjectLayouts:
         self.actors = [actor for actor in mirrored if is_needed and actor.graph_codec.is_always]
         self.of_actors = of_actors
         if self.selection.has_references:
-            self.of_actors = [*filter(None, map(self._with_references, of_actors))]
+            converted = [self._with_references(layout) for layout in of_actors]
+            self.of_actors = [layout for layout in converted if layout is not None]
         self.of_items = [*self._items_layouts()]
         self._refuse_whole_objects()
 
@@ -75,8 +86,8 @@ class ObjectLayouts:
         """Return the attributes of a class that are not mirrored, and not followed."""
         fields = {name for owner, name in self._hidden_fields if issubclass(cls, owner)}
         hidden = self._omitted_attributes(cls) | fields
-        # In a pydantic model, a hidden attribute that is no field would show inside one of these
-        # dicts.
+        # In a pydantic model, a hidden attribute that is no field would show inside one of the
+        # dicts BESIDE_FIELDS, so those dicts are hidden too.
         if not hidden.issubset(kinds.stored_fields(cls)):
             return hidden.union(BESIDE_FIELDS)
         return hidden
@@ -88,25 +99,29 @@ class ObjectLayouts:
         """
         if "__actor__" in vars(cls):
             return frozenset()
-        names = {name for base in cls.__mro__ for name in class_names(self.app, base)}
-        # A label is `Class.attribute`, possibly after a module. Keep the attribute if the class has
-        # the name of `cls` or of one of its bases, in whichever module.
-        omitted = (label.rpartition(".") for label in self.selection.omitted_labels())
-        labels = {name for owner, _, name in omitted if owner.rpartition(".")[2] in names}
-        renamed = (
-            name
-            for layout in self.all
-            if isinstance(layout.source, ObjectTable) and layout.source.cls is cls
-            for column in layout.values
-            if not labels.isdisjoint(column.labels)
-            for name in column.labels
-        )
-        return frozenset(labels.union(renamed))
+        own_class_names = {name for base in cls.__mro__ for name in class_names(self.app, base)}
+        # A label is `Class.attribute`, possibly after a module. It applies if that class has the
+        # name of `cls` or of one of its bases, in whichever module.
+        attributes: set[str] = set()
+        for label in self.selection.omitted_labels():
+            owner, _, attribute = label.rpartition(".")
+            class_name = owner.rpartition(".")[2]
+            if class_name in own_class_names:
+                attributes.add(attribute)
+        # The column of such an attribute knows the attribute's other names.
+        other_names: set[str] = set()
+        for layout in self.all:
+            if isinstance(layout.source, ObjectTable) and layout.source.cls is cls:
+                for column in layout.values:
+                    if attributes.intersection(column.labels):
+                        other_names.update(column.labels)
+        return frozenset(attributes | other_names)
 
-    def _visible(self, layout: Layout) -> Layout:
+    def _without_hidden_columns(self, layout: Layout) -> Layout:
         assert isinstance(layout.source, ObjectTable)
         hidden = self.hidden(layout.source.cls)
-        return evolve(layout, values=tuple(one for one in layout.values if one.field not in hidden))
+        columns = tuple(column for column in layout.values if column.field not in hidden)
+        return evolve(layout, values=columns)
 
     def _with_references(self, layout: Layout) -> Layout | None:
         """Give each field that may hold undeclared values a column of references, in place of its
@@ -114,22 +129,28 @@ class ObjectLayouts:
         """
         source = _source(layout)
         cls = source.actor.cls
-        open_fields = _open_fields(cls) if source.actor in self.actors else ()
+        undeclared_fields = _undeclared_fields(cls) if source.actor in self.actors else ()
         if source.path:
-            return None if source.path[0] in open_fields else layout
+            return None if source.path[0] in undeclared_fields else layout
         by_field = {column.field: column for column in layout.values}
-        for name in (name for name in open_fields if name not in self.hidden(cls)):
+        for name in undeclared_fields:
+            if name in self.hidden(cls):
+                continue
+            # A dict has had a table instead of a column, so its column is new.
             column = by_field.get(name) or Column(name.lower(), TEXT, field_labels(cls, name), name)
             by_field[name] = evolve(column, type=TEXT, is_reference=True)
         return evolve(layout, values=tuple(by_field.values()))
 
     def _items_layouts(self) -> Iterator[Layout]:
+        """Yield a table of items for each attribute of a stored class, and for each of an actor's
+        columns of references. Their names avoid those of all other tables.
+        """
         names = Names(EVERYTHING, [])
         for layout in self.all:
             names.spare(layout.name, layout.name)
         for layout in self.of_classes:
             assert isinstance(layout.source, ObjectTable)
-            for column in layout.values[: len(layout.values) - layout.has_others]:
+            for column in layout.named_values:
                 yield items_layout(layout, layout.source.cls, column, layout.name, names)
         for layout in self.of_actors:
             cls = _source(layout).actor.cls
@@ -141,30 +162,35 @@ class ObjectLayouts:
         JSON of a whole object would.
         """
         classes = [each.source.cls for each in self.all if isinstance(each.source, ObjectTable)]
-        omitting = [cls for cls in classes if self._omitted_attributes(cls)]
-        for layout in self.of_actors if omitting else ():
+        classes_with_omissions = [cls for cls in classes if self._omitted_attributes(cls)]
+        if not classes_with_omissions:
+            return
+        for layout in self.of_actors:
             source = _source(layout)
-            kind = simplified(source.kind)
-            fields = kind.fields if isinstance(kind, info.DataclassType) else ()
-            types = {each.name: each.type for each in fields}
-            for column in (column for column in layout.values if not column.is_reference):
-                shown = [types.get(column.field, kind), source.item_key or info.StrType()]
-                cls = next(
-                    (cls for cls in omitting if self._shows(layout, column, shown, cls)), None
-                )
-                if cls is not None:
-                    label = layout.labels_of(column)[0] if column.field else layout.labels[0]
-                    has_remedy = (
-                        source.actor.graph_codec.is_always and not self.selection.has_references
-                    )
-                    raise OperatorError(
-                        f"{label} would show the omitted attributes of {cls.__name__}. "
-                        + (
-                            f"Omit {label} too, or add --references."
-                            if has_remedy
-                            else "Omit it too."
-                        )
-                    )
+            row_type = simplified(source.kind)
+            fields = row_type.fields if isinstance(row_type, info.DataclassType) else ()
+            field_types = {declared.name: declared.type for declared in fields}
+            for column in layout.values:
+                if column.is_reference:  # It shows objects only as ids.
+                    continue
+                # A column without a field shows the whole row. A dict's keys are shown as well.
+                value_type = field_types.get(column.field, row_type)
+                shown_types = [value_type, source.item_key or info.StrType()]
+                for cls in classes_with_omissions:
+                    if self._shows(layout, column, shown_types, cls):
+                        raise self._refusal(layout, column, cls)
+
+    def _refusal(self, layout: Layout, column: Column, cls: type) -> OperatorError:
+        """Return the error for a column that may show the omitted attributes of `cls`."""
+        label = layout.labels_of(column)[0] if column.field else layout.labels[0]
+        may_hold_undeclared = _source(layout).actor.graph_codec.is_always
+        if may_hold_undeclared and not self.selection.has_references:
+            remedy = f"Omit {label} too, or add --references."
+        else:
+            remedy = "Omit it too."
+        return OperatorError(
+            f"{label} would show the omitted attributes of {cls.__name__}. {remedy}"
+        )
 
     def _shows(self, layout: Layout, column: Column, types: list[info.Type], cls: type) -> bool:
         """Return whether a column may show an omitted attribute of `cls`. It may if the row itself
@@ -193,10 +219,11 @@ def _class_of(kind: info.DataclassType) -> type:
 
 
 def _may_be(kind: info.DataclassType, cls: type) -> bool:
+    """Return whether a value of this declared type may be an instance of `cls`."""
     return issubclass(cls, _class_of(kind))
 
 
-def _open_fields(cls: type) -> tuple[str, ...]:
+def _undeclared_fields(cls: type) -> tuple[str, ...]:
     """Return the fields of an actor class that may hold undeclared values."""
     kind = info.type_info(cls)
     assert isinstance(kind, info.DataclassType)

@@ -4,6 +4,10 @@ These tables show the ordinary Python objects that actors hold (object_copy.py),
 have no declared types. So only the values say what type a column has. A column keeps its type while
 its values fit. A value that does not fit never stops the copy: it waits in the column `_other`,
 under its column's name, until the column can be given another type.
+
+A *cell* is the Python value for one column of a row, and a *line* is a whole row as text for
+PostgreSQL's COPY. A row is *pending* until it is stored. A column's *labels* are its current and
+former names in the app (layout.py).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -78,22 +82,25 @@ class ObjectRows:
     ) -> dict[str, str]:
         """Give each column a type for the pending rows, and return the types' names by label.
 
-        `stored` is the result of the last call. A column in `mixed` has had values of two types,
-        and becomes JSON if its type does not fit. Without `may_change`, each stored column keeps
-        its type.
+        `stored` is the result of the last call. `mixed` has the labels of the columns that have had
+        values of two types. Such a column becomes JSON if its type does not fit, so that its type
+        does not change back and forth. Without `may_change`, each stored column keeps its type.
         """
         chosen: dict[str, str] = {}
         columns = [*self.layout.values]
-        for at, column, classes in self._classes():
+        for position, column, classes in self._classes():
             labels = self.layout.labels_of(column)
-            name = next((stored[label] for label in labels if label in stored), None)
-            # `name` is None for a new column, and UNKNOWN for one that has had no values. A type is
-            # chosen if there are values, the column may change, and it has no type that fits them.
-            is_fixed = name is not None and not may_change
-            if classes and not is_fixed and not (name and _fits(TYPES[name], classes)):
-                name = (JSONB if name and labels[0] in mixed else _common_type(classes)).name
-            chosen |= dict.fromkeys(labels, name or UNKNOWN)
-            columns[at] = evolve(column, type=TYPES[name or TEXT.name])
+            # This is None for a new column, and UNKNOWN for one that has had no values.
+            type_name = next((stored[label] for label in labels if label in stored), None)
+            is_new = type_name is None
+            if classes and (is_new or may_change):
+                if not type_name:
+                    type_name = _common_type(classes).name
+                elif not _fits(TYPES[type_name], classes):
+                    new_type = JSONB if labels[0] in mixed else _common_type(classes)
+                    type_name = new_type.name
+            chosen |= dict.fromkeys(labels, type_name or UNKNOWN)
+            columns[position] = evolve(column, type=TYPES[type_name or TEXT.name])
         self.layout = evolve(self.layout, values=tuple(columns))
         return chosen
 
@@ -109,9 +116,10 @@ class ObjectRows:
         """Yield each value column but `_other`, with its position and the classes of its pending
         cells.
         """
-        layout, rows = self.layout, [row for row in self.pending.values() if row is not None]
-        for at, column in enumerate(layout.values[: len(layout.values) - layout.has_others]):
-            yield at, column, classes_of(row[len(layout.keys) + at] for row in rows)
+        rows = [row for row in self.pending.values() if row is not None]
+        key_count = len(self.layout.keys)
+        for position, column in enumerate(self.layout.named_values):
+            yield position, column, classes_of(row[key_count + position] for row in rows)
 
     def removals(self) -> Removals:
         """Return the pending rows that are gone."""
@@ -119,15 +127,20 @@ class ObjectRows:
         return Removals(ids=[key.text_of(id) for id, row in self.pending.items() if row is None])
 
     def lines(self) -> Iterator[str]:
-        """Yield the lines of the other pending rows, in chunks."""
+        """Yield the lines of the pending rows that are not gone, in chunks. The cells are converted
+        a column at a time.
+        """
         for rows in batched(filter(None, self.pending.values()), CHUNK_ROWS, strict=False):
-            cells = [*zip(*rows, strict=True)]
-            others: list[dict[str, Any]] = [dict(each) for each in cells.pop()]
-            columns = zip(self.layout.columns, cells, strict=False)
-            texts = [self._texts(column, of_column, others) for column, of_column in columns]
+            *cells_by_column, other_cells = zip(*rows, strict=True)
+            # These are copies, because `_texts` adds the cells that do not fit their columns.
+            others: list[dict[str, Any]] = [dict(cell) for cell in other_cells]
+            columns = zip(self.layout.columns, cells_by_column, strict=False)
+            texts_by_column = [self._texts(column, cells, others) for column, cells in columns]
             if self.layout.has_others:
-                texts.append([*JSONB.texts([each or None for each in others])[0]])
-            yield "\n".join([*map("\t".join, zip(*texts, strict=True)), ""])
+                other_texts, _ = JSONB.texts([cell or None for cell in others])
+                texts_by_column.append([*other_texts])
+            lines = map("\t".join, zip(*texts_by_column, strict=True))
+            yield "\n".join([*lines, ""])
 
     def _texts(
         self, column: Column, cells: Sequence[Any], others: list[dict[str, Any]]
@@ -138,15 +151,15 @@ class ObjectRows:
         kind, fitting = column.type, cells
         if kind is JSONB:
             fitting = [*map(as_plain, cells)]
-        # `texts` would take a bool for an int, so replace each cell of another class with a sure
-        # misfit.
+        # `kind.texts` would take a bool for an int. So replace each cell of another class with
+        # `Json(0)`, which is sure not to fit.
         elif not _fits(kind, classes_of(cells)):
             fitting = [
                 cell if cell is None or type(cell) in kind.classes else Json(0) for cell in cells
             ]
         texts, misfits = kind.texts(fitting)
-        for at in misfits:
-            others[at][column.field or column.name] = as_plain(cells[at])
+        for position in misfits:
+            others[position][column.field or column.name] = as_plain(cells[position])
             self.misfits.add(self.layout.labels_of(column)[0])
         return [*texts]
 

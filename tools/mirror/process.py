@@ -52,6 +52,7 @@ from .writer import (
 )
 
 BATCH_S, RECORD_S = 0.5, 2.0
+"""How often a round begins, and how often the record is saved while nothing changes."""
 YOUNG_OBJECTS_MAX = 100_000
 """The threshold of the garbage collector. A batch makes many objects, and next to no cycles."""
 STANDING_BY = "Another mirror writes these tables."
@@ -79,6 +80,7 @@ class Mirror:
     """The claim to write, which holds the session while there is one."""
     _backoff: Backoff = field(factory=Backoff, init=False)
     _is_once: bool = field(default=False, init=False)
+    """Whether this process writes only one batch (`run_once`)."""
     _told: set[str] = field(factory=set[str], init=False)
     """The sentences that held in the last round, which are not reported again."""
 
@@ -143,7 +145,9 @@ class Mirror:
             began_s = time.monotonic()
             self._round(writer, freshness)
             has_news = self._tell(writer)
-            if has_news or not 0 <= time.time() - record.written_s < RECORD_S:
+            # The age is negative if the clock was set back.
+            is_record_recent = 0 <= time.time() - record.written_s < RECORD_S
+            if has_news or not is_record_recent:
                 self._save_record()
             pause_s = RETRY_S if record.problem else began_s + BATCH_S - time.monotonic()
             time.sleep(max(0.0, pause_s))
@@ -169,7 +173,9 @@ class Mirror:
             self._disconnect()
 
     def _write_or_stand_by(self, writer: Writer, complete_at_s: float, *, may_write: bool) -> None:
-        claim, record, position = self._connected(), self._record, self._read_position()
+        """Choose among the four outcomes that the top of this file lists."""
+        claim, record = self._connected(), self._record
+        position = self._read_position()
         check_cluster(position, writer.follower.identity, self.replace)
         if position is not None and position.lag_s is not None:
             record.fresh_s = time.time() - position.lag_s
@@ -190,12 +196,15 @@ class Mirror:
             self._write(claim.session, writer, position, complete_at_s)
         else:
             note_problem(claim.session, record.problem)
-        if record.problem:
+        if record.problem:  # Give a standby its turn.
             claim.release()
 
     def _write(
         self, session: Session, writer: Writer, position: Position | None, complete_at_s: float
     ) -> None:
+        """Write one batch, and put the outcome into the record. The failures whose branches do not
+        return are also noted in the table `_mirror`, for the tables' readers.
+        """
         record, began_s = self._record, time.monotonic()
         try:
             writer.write(session, complete_at_s, record.problem, record.difference)
@@ -214,6 +223,7 @@ class Mirror:
         else:
             self._backoff = Backoff()
             record.is_writing, record.warning = True, " ".join(writer.warnings)
+            # The record is read by other processes, and has its times on the wall clock.
             record.fresh_s = time.time() - (time.monotonic() - complete_at_s)
             for level, text in writer.notices:
                 self.report(level, text)
@@ -222,10 +232,12 @@ class Mirror:
 
     def _circumstances(self, writer: Writer, position: Position | None) -> object:
         """Return a value that changes whenever a failed batch is worth trying again at once
-        (backoff.py).
+        (backoff.py): after a release, after a batch by another mirror, or when somebody has changed
+        the tables or what depends on them.
         """
-        objects = version_of_objects(self._connected().session)
-        return writer.follower.machine.build, position and position.batch, objects
+        database_objects = version_of_objects(self._connected().session)
+        last_batch = position.batch if position else None
+        return writer.follower.machine.build, last_batch, database_objects
 
     def _read_position(self) -> Position | None:
         session = self._connected().session

@@ -58,41 +58,44 @@ def mirror_warnings(history: History, active: str, app: str) -> list[str]:
 
 def changes_between(old_app: App, new_app: App, selection: Selection) -> Iterator[str]:
     """Yield a sentence for each change that widens access, or may stop the mirror."""
-    old, new = layouts_of(old_app), layouts_of(new_app)
+    old_layouts, new_layouts = layouts_of(old_app), layouts_of(new_app)
     # Let the selection learn the current and former names of what it lists, so that it matches the
     # tables of both builds. `learning` takes the aliases that a mirror has stored in PostgreSQL,
     # and refuses a name that is neither among those nor in the tables. The stored aliases are not
     # available here, so pass each name as its own alias, which refuses none.
     as_given = {name: [name] for name in (*selection.classes, *selection.omitted)}
-    selection = selection.learning(as_given, old + new)
+    selection = selection.learning(as_given, old_layouts + new_layouts)
     try:
-        after = _mirrored(new_app, selection, new)
+        new_tables = _mirrored(new_app, selection, new_layouts)
     except OperatorError as refusal:
         yield f"The mirror stops at this release. {refusal}"
         return
     try:
-        before = _mirrored(old_app, selection, old)
+        old_tables = _mirrored(old_app, selection, old_layouts)
     except OperatorError:
         # With the old build, these settings would show an omitted attribute inside a JSON column.
         # They suit the new build, so go on with the old tables as chosen, without that check.
-        before = {layout.name: layout for layout in selection.chosen(old)}
-    object_classes = tuple(each.source.cls for each in new if isinstance(each.source, ObjectTable))
+        old_tables = {layout.name: layout for layout in selection.chosen(old_layouts)}
+    object_classes = tuple(
+        layout.source.cls for layout in new_layouts if isinstance(layout.source, ObjectTable)
+    )
     # For each new table that continues an old one, the name of the old table.
-    former = predecessors(_labels(after), _labels(before))
-    for name, layout in after.items():
-        if name in former:
-            yield from _of_table(before[former[name]], layout, object_classes)
+    old_names = predecessors(_labels(new_tables), _labels(old_tables))
+    for name, layout in new_tables.items():
+        if name in old_names:
+            yield from _of_table(old_tables[old_names[name]], layout, object_classes)
             continue
         label = layout.labels[0]
         # Only a table with a path, which shows a field, can be left out with `omit`.
         advice = f" {TO_OMIT.format(label)}" if layout.source.path else ""
         yield f"Access widens for {label}: the mirror copies it to the new table {name}.{advice}"
-    for name in sorted(before.keys() - former.values()):
+    for name in sorted(old_tables.keys() - old_names.values()):
         yield (
             f"The mirror drops the table {name}. If a view or anything else in PostgreSQL uses it, "
             "the mirror stops until that is dropped."
         )
-    for name in sorted(set(selection.absent(new)).difference(selection.absent(old))):
+    vanished = set(selection.absent(new_layouts)) - set(selection.absent(old_layouts))
+    for name in sorted(vanished):
         # The field's values may have moved to a new field, which the mirror refuses to publish.
         if name in selection.omitted:
             yield (
@@ -116,35 +119,37 @@ def _of_table(old: Layout, new: Layout, object_classes: tuple[type, ...]) -> Ite
     """Yield the warnings for a table that both builds have. `object_classes` are the classes of
     stored objects, which a column of references shows only as ids.
     """
-    before = {column.name: column for column in old.columns}
-    after = {column.name: column for column in new.columns}
-    former = predecessors(_labels(after), _labels(before))
-    for name, column in after.items():
-        label, place = new.labels_of(column)[0], f"the column {new.name}.{name}"
+    old_columns = {column.name: column for column in old.columns}
+    new_columns = {column.name: column for column in new.columns}
+    old_names = predecessors(_labels(new_columns), _labels(old_columns))
+    for name, column in new_columns.items():
+        label = new.labels_of(column)[0]
+        where = f"the column {new.name}.{name}"
         # A column that shows no field, such as a dict's `value`, has no name that `omit` would
-        # take. The advice, and the path of a nested field below, then use the table's label.
-        advice = TO_OMIT.format(label if column.field else new.labels[0])
-        if name not in former:
+        # take. The field that it shows is then the whole dict, which has the table's label.
+        field_label = label if column.field else new.labels[0]
+        advice = TO_OMIT.format(field_label)
+        if name not in old_names:
             yield (
-                f"Access widens for {label}: the mirror copies it to {place}, for whoever may read "
+                f"Access widens for {label}: the mirror copies it to {where}, for whoever may read "
                 f"that table. {advice}"
             )
             continue
-        earlier = before[former[name]]
-        if earlier.type.name != column.type.name:
+        old_column = old_columns[old_names[name]]
+        if old_column.type.name != column.type.name:
             yield (
-                f"The mirror changes the type of {place} to {column.type.name}. It creates the views "
+                f"The mirror changes the type of {where} to {column.type.name}. It creates the views "
                 "that use it again if its role owns them. Any other view, policy or the like stops "
                 "the mirror until it is dropped."
             )
-        known = set(_nested_fields(_declared(old, earlier)))
+        old_paths = set(_nested_fields(_declared(old, old_column)))
         shown_as_ids = object_classes if column.is_reference else ()
-        for path in _nested_fields(_declared(new, column), known, skipped=shown_as_ids):
+        for path in _nested_fields(_declared(new, column), old_paths, skipped=shown_as_ids):
             yield (
-                f"Access widens for {label if column.field else new.labels[0]}.{'.'.join(path)}: "
-                f"the mirror copies it into {place}. {advice}"
+                f"Access widens for {field_label}.{'.'.join(path)}: "
+                f"the mirror copies it into {where}. {advice}"
             )
-    for name in sorted(before.keys() - former.values()):
+    for name in sorted(old_columns.keys() - old_names.values()):
         yield (
             f"The mirror removes the column {old.name}.{name}. A view that only shows it gets NULL. "
             "One that filters or computes with it, a policy or the like stops the mirror until it "
@@ -212,15 +217,19 @@ def _nested_fields(
     match kind := simplified(kind):
         case info.DataclassType(cls=cls, fields=fields) if cls not in skipped:
             renames = former_names_of(getattr(cls, "__origin__", cls))
-            for each in fields:
-                paths = [(*path, name) for name in (each.name, *renames.get(each.name, ()))]
-                # `paths` has the field's current name first, and then its former ones. `same` keeps
-                # those that the old build has, so it is empty for a new field.
-                same = paths if known is None else [one for one in paths if one in known]
-                if known is None or not same:
-                    yield paths[0]
-                if same:
-                    yield from _nested_fields(each.type, known, same[0], (*skipped, cls))
+            for declared in fields:
+                names = declared.name, *renames.get(declared.name, ())
+                paths = [(*path, name) for name in names]
+                current_path = paths[0]
+                if known is None:
+                    yield current_path
+                    old_path = current_path
+                else:
+                    old_path = next((option for option in paths if option in known), None)
+                    if old_path is None:  # The field is new.
+                        yield current_path
+                        continue
+                yield from _nested_fields(declared.type, known, old_path, (*skipped, cls))
         case info.UnionType(types=parts) | info.TupleType(item_types=parts):
             for part in parts:
                 yield from _nested_fields(part, known, path, skipped)

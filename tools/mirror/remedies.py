@@ -21,6 +21,9 @@ WHERE relnamespace = to_regnamespace(%s) AND (classid, objid) IN (
     SELECT t.tableoid, indexrelid FROM pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL
     UNION SELECT tableoid, oid FROM pg_attrdef
     UNION SELECT tableoid, oid FROM pg_constraint WHERE contype = 'c')"""
+"""Lists what evaluates a user's expression for each row of a schema's tables: indexes with an
+expression or a condition, defaults, generated columns and CHECK constraints.
+"""
 BLAMING_AN_OBJECT = (
     errors.FeatureNotSupported,
     errors.DependentObjectsStillExist,
@@ -69,6 +72,7 @@ def explain(error: psycopg.Error, session: Session | None = None) -> str:
 
 
 def _remedy(error: psycopg.Error, text: str, session: Session | None) -> str:
+    """Return the most specific remedy that applies, without a final period, or "" if none does."""
     functions = FUNCTION.findall(error.diag.context or "")
     if functions and not isinstance(error, psycopg.OperationalError):
         return (
@@ -89,5 +93,8 @@ def _remedy(error: psycopg.Error, text: str, session: Session | None) -> str:
 
 
 def _blamed(error: psycopg.Error) -> str:
+    """Return the error's detail if it names an object, and otherwise "". PostgreSQL calls a view
+    `rule _RETURN on view ...`, which is shortened to `view ...`.
+    """
     detail = error.diag.message_detail if isinstance(error, BLAMING_AN_OBJECT) else None
     return (detail or "").replace("rule _RETURN on ", "")

@@ -7,6 +7,11 @@ and the whole key is stored in a table of long keys.
 The state machine names the actors that have changed, but not the items of their dicts. So the rows
 of a small dict are all sent, and PostgreSQL compares them. The rows of a large dict are compared
 here, by their hashes, which still takes a pass over the dict.
+
+`all_lines` and `changed_lines` are the entry points. For speed, they convert many rows at once, a
+column at a time, so the helpers take parallel lists: `keys` has the encoded key of each row's
+actor, and `rows` the actor or the dict's value that the row shows. A table shows a dict if
+`layout.source.path`, the fields that lead from the actor to the dict, is not empty.
 """
 
 from collections import Counter
@@ -29,12 +34,16 @@ from .layout import Column, Layout
 
 CHUNK_ROWS = 5_000
 LARGE_ITEMS = 256
+"""A dict with at least this many items is large."""
 KEY_BYTES_MAX = 2_000
 """The longest key that is not shortened. An entry of a B-tree index holds about 2,700 bytes."""
 KEY_PREFIX_LENGTH = 100
 
 
 def _at_actor(_position: int) -> str:
+    """Return the path from an actor to itself. This is the `PlaceOf` for rows that are actors: a
+    function from a row's position to the path of its value within the actor, such as `orders[3]`.
+    """
     return ""
 
 
@@ -81,11 +90,12 @@ class Rows:
         """The lines of all actors, in chunks."""
         keys, states = iter(actors), iter(actors.values())
         while chunk := list(islice(keys, CHUNK_ROWS)):
-            texts, rows = self._key_texts(chunk), list(islice(states, CHUNK_ROWS))
+            key_texts = self._key_texts(chunk)
+            rows = list(islice(states, CHUNK_ROWS))
             if self.layout.source.path:
-                yield from self._dict_lines(self._owners(chunk, texts, rows))
+                yield from self._dict_lines(self._owners(chunk, key_texts, rows))
             else:
-                yield _text(self._lines(chunk, [texts], rows))
+                yield _text(self._lines(chunk, [key_texts], rows))
 
     def changed_lines(
         self, actors: Mapping[bytes, Any], keys: list[bytes], removals: Removals
@@ -94,20 +104,25 @@ class Rows:
         `removals`.
         """
         self.long_keys.clear()
-        for key in self._misfits.keys() & keys if self._misfits else ():
-            del self._misfits[key]
+        if self._misfits:  # Those that remain are found again below.
+            for key in self._misfits.keys() & keys:
+                del self._misfits[key]
         for start in range(0, len(keys), CHUNK_ROWS):
             chunk = keys[start : start + CHUNK_ROWS]
-            texts, rows = self._key_texts(chunk), list(map(actors.get, chunk))
+            key_texts = self._key_texts(chunk)
+            rows = list(map(actors.get, chunk))  # A deleted actor gives None.
             if self.layout.source.path:
-                yield from self._changed_dicts(self._owners(chunk, texts, rows), removals)
+                yield from self._changed_dicts(self._owners(chunk, key_texts, rows), removals)
                 continue
             exists = [row is not None for row in rows]
             if not all(exists):
-                removals.actors += (text for text, it in zip(texts, exists, strict=True) if not it)
-                chunk, texts = list(compress(chunk, exists)), list(compress(texts, exists))
+                for text, row in zip(key_texts, rows, strict=True):
+                    if row is None:
+                        removals.actors.append(text)
+                chunk = list(compress(chunk, exists))
+                key_texts = list(compress(key_texts, exists))
                 rows = list(compress(rows, exists))
-            yield _text(self._lines(chunk, [texts], rows))
+            yield _text(self._lines(chunk, [key_texts], rows))
 
     def forget_lines(self) -> None:
         """Send each large dict whole when it next changes."""
@@ -125,9 +140,11 @@ class Rows:
             )
 
     def _key_texts(self, encoded: list[bytes]) -> list[str]:
+        """Return the text for COPY of each of these actors' keys."""
         kind = self.actor.key
         keys = map(bytes.decode, encoded) if kind is str else map(decode_key, repeat(kind), encoded)
-        texts = list(self.layout.actor_key.type.texts(list(keys))[0])
+        converted, _ = self.layout.actor_key.type.texts(list(keys))
+        texts = list(converted)
         if max(map(len, texts)) <= KEY_BYTES_MAX // 4:  # A character has up to four bytes.
             return texts
         return list(map(self._indexable, encoded, texts))
@@ -157,7 +174,8 @@ class Rows:
             rows = attribute(rows, name)
         for key, text, items in zip(keys, texts, rows, strict=True):
             if items is not None and not isinstance(items, dict | Table):
-                self._misfits[key], items = {self.layout.labels[0]}, None
+                self._misfits[key] = {self.layout.labels[0]}
+                items = None
             yield Owner(key, text, items or {})  # pyright: ignore[reportUnknownArgumentType]
 
     def _changed_dicts(self, owners: Iterable[Owner], removals: Removals) -> Iterator[str]:
@@ -172,59 +190,72 @@ class Rows:
                 small.append(owner)
                 continue
             ids, lines = self._items([owner])
-            hashes = self._hashes[owner.key] = dict(zip(ids, map(hash, lines), strict=True))
+            hashes = dict(zip(ids, map(hash, lines), strict=True))
+            self._hashes[owner.key] = hashes
             # Without hashes, the stored rows are unknown, so any of the actor's rows may be stale.
             if not stored:
                 removals.actors.append(owner.text)
             removals.ids += stored.keys() - hashes.keys()
-            yield _text(compress(lines, (stored.get(id) != now for id, now in hashes.items())))
+            is_changed = (stored.get(id) != line_hash for id, line_hash in hashes.items())
+            yield _text(compress(lines, is_changed))
         yield from self._dict_lines(small)
 
     def _dict_lines(self, owners: Iterable[Owner]) -> Iterator[str]:
+        """Yield the lines of these actors' whole dicts, in chunks of about CHUNK_ROWS."""
         group: list[Owner] = []
         count = 0
         for owner in owners:
             group.append(owner)
             count += len(owner.items)
             if count >= CHUNK_ROWS:
-                yield _text(self._items(group)[1])
+                _, lines = self._items(group)
+                yield _text(lines)
                 group, count = [], 0
-        yield _text(self._items(group)[1])
+        _, lines = self._items(group)
+        yield _text(lines)
 
     def _items(self, owners: list[Owner]) -> tuple[list[str], list[str]]:
         """The id and the line of each item."""
         keys = [owner.key for owner in owners for _ in range(len(owner.items))]
-        texts = [owner.text for owner in owners for _ in range(len(owner.items))]
+        key_texts = [owner.text for owner in owners for _ in range(len(owner.items))]
         item_keys = list(chain.from_iterable(owner.items.keys() for owner in owners))
         values = list(chain.from_iterable(owner.items.values() for owner in owners))
-        item_texts = list(self._texts(self.layout.keys[-1], keys, item_keys, _at_actor))
-        ids = _ids(list(map("\t".join, zip(texts, item_texts, strict=True))))
+        item_key_column = self.layout.keys[-1]
+        item_key_texts = list(self._texts(item_key_column, keys, item_keys, _at_actor))
+        # The actor's key and the item's key together name a row.
+        row_names = list(map("\t".join, zip(key_texts, item_key_texts, strict=True)))
+        ids = _ids(row_names)
         path = ".".join(self.layout.source.path)
-        first = [ids, texts, item_texts]
-        lines = self._lines(keys, first, values, lambda row: f"{path}[{key_text(item_keys[row])}]")
+        key_columns = [ids, key_texts, item_key_texts]
+        lines = self._lines(
+            keys, key_columns, values, lambda row: f"{path}[{key_text(item_keys[row])}]"
+        )
         return ids, list(lines)
 
     def _lines(
         self,
         keys: list[bytes],
-        first: list[list[str]],
+        key_columns: list[list[str]],
         rows: list[Any],
         place_of: PlaceOf = _at_actor,
     ) -> Iterator[str]:
-        """Return the lines of these rows. `keys` has the actor of each row, and `first` the texts
-        of the key columns.
+        """Return the lines of these rows. `keys` has the actor of each row, and `key_columns` the
+        texts of each key column.
         """
-        columns = [
-            self._texts(column, keys, attribute(rows, column.field), within(place_of, column.field))
-            if column.field
-            else self._texts(column, keys, rows, place_of)
-            for column in self.layout.values
-        ]
-        return map("\t".join, zip(*first, *columns, strict=True))
+        value_columns: list[Iterable[str]] = []
+        for column in self.layout.values:
+            if column.field:
+                values = attribute(rows, column.field)
+                texts = self._texts(column, keys, values, within(place_of, column.field))
+            else:
+                texts = self._texts(column, keys, rows, place_of)
+            value_columns.append(texts)
+        return map("\t".join, zip(*key_columns, *value_columns, strict=True))
 
     def _texts(
         self, column: Column, keys: list[bytes], values: Sequence[Any], place_of: PlaceOf
     ) -> Iterable[str]:
+        """Return the texts of one column, and note the actors that have misfits in it."""
         if column.is_reference:
             return [self.reference_text(self.actor, key, column.field) for key in keys]
         texts, misfits = column.type.texts(values, place_of)

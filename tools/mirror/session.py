@@ -37,6 +37,7 @@ SETTINGS = {
     "jit": "off",
 }
 SINCE_VERSION = {"transaction_timeout": 17}
+"""The first version of PostgreSQL that has a setting, for the settings that some versions lack."""
 SET_ALL = "SELECT set_config(name, value, %s) FROM unnest(%s::text[], %s::text[]) s(name, value)"
 
 

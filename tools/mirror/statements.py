@@ -51,7 +51,9 @@ class Statements:
         self._store_long_keys()
 
     def replace_some(self, lines: Iterable[str], removals: Removals) -> None:
-        """Store these lines, and delete the other rows among the removals."""
+        """Store these lines, and delete the rows that `removals` names, unless they are among the
+        lines. `removals` may be filled only while `lines` is consumed, so the lines come first.
+        """
         layout = self.rows.layout
         self._stage(lines)
         self._delete(layout.actor_key, removals.actors)
@@ -107,7 +109,9 @@ class Statements:
         for key in self.constraints.cascades:
             assert key.child is not None
             pairs = zip(key.columns, key.parent_columns, strict=True)
-            refers = " AND ".join(f"c.{quoted(own)} = t.{quoted(other)}" for own, other in pairs)
+            refers = " AND ".join(
+                f"c.{quoted(child)} = t.{quoted(parent)}" for child, parent in pairs
+            )
             joined = f"{self._table} t JOIN {session.qualified(key.child)} c ON {refers}"
             if session.value(f"SELECT true FROM {joined} WHERE {condition} LIMIT 1"):
                 raise Obstacle(
@@ -119,7 +123,9 @@ class Statements:
 
     def _check_triggers(self, wrong_rows: str) -> None:
         """Raise Obstacle if a trigger keeps a row wrong. A user's trigger can skip a row or change
-        it, without an error."""
+        it, without an error. `wrong_rows` is the SQL after FROM that finds the rows which the last
+        statement should have deleted or corrected.
+        """
         has_triggers = self.constraints.has_triggers
         if has_triggers and self.session.value(f"SELECT true FROM {wrong_rows} LIMIT 1"):
             raise Obstacle(
@@ -136,6 +142,7 @@ class Statements:
         self.session.copy("pg_temp._mirror_pairs", ["".join(lines)])
 
     def _merge(self) -> None:
+        """Insert the staged rows that are new, and update those that differ."""
         if self.constraints.has_unique_index:
             self._merge_unique_values()
         else:
@@ -146,6 +153,7 @@ class Statements:
         )
 
     def _merge_unique_values(self) -> None:
+        """Merge into a table with a unique index. The top of this file explains the second try."""
         try:
             with self.session.savepoint():
                 self._merge_in_any_order()
@@ -176,9 +184,10 @@ class Statements:
         values in a user's columns. The sort ends all deletions before the first insertion, and
         foreign keys are checked after the last."""
         layout = self.rows.layout
-        own = {column.name for column in layout.columns}
+        mirrored = {column.name for column in layout.columns}
         names = [name for (name,) in self.session.run(WRITABLE_COLUMNS, [self._table])]
-        values = ", ".join(f"{'s' if name in own else 't'}.{quoted(name)}" for name in names)
+        # A mirrored column gets the staged value, and a user's column keeps the row's own.
+        values = ", ".join(f"{'s' if name in mirrored else 't'}.{quoted(name)}" for name in names)
         self.session.run(
             f"WITH changed AS (DELETE FROM {self._table} t USING {self._staged} s "
             f"WHERE {self._is_same_row} AND {_differ(layout.columns)} RETURNING {values}) "
@@ -189,7 +198,7 @@ class Statements:
     def _merge_in_any_order(self) -> None:
         columns = self.rows.layout.columns
         update = ""
-        if others := columns[1:]:
+        if others := columns[1:]:  # The first column is the primary key.
             update = (
                 f"WHEN MATCHED AND {_differ(others)} "
                 f"THEN UPDATE SET ({_listed(others)}) = ROW({_listed(others, 's.')})"
@@ -200,7 +209,9 @@ class Statements:
         )
 
     def _store_long_keys(self) -> None:
-        """Store the whole keys of the existing actors in the last lines."""
+        """Record the whole key of each actor whose key the last lines had to shorten (rows.py), if
+        the actor has a row. Only an actor's own table does this, and not the tables of its dicts.
+        """
         layout, session = self.rows.layout, self.session
         if not self.rows.long_keys or layout.source.path:
             return

@@ -24,6 +24,7 @@ WHERE granted AND relation = ANY (%s::oid[]) AND mode <> ALL (%s::text[])
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 ORDER BY pid"""
 ADMITTING_WRITES = "AccessShareLock", "RowShareLock", "RowExclusiveLock", "ShareUpdateExclusiveLock"
+"""The lock modes that do not keep another session from writing rows."""
 
 
 class Locked(Obstacle):
@@ -87,7 +88,9 @@ def _lock(session: Session, tables: Collection[str], mode: str) -> None:
 def _holders(
     session: Session, tables: Collection[str], harmless: Iterable[str] = ()
 ) -> dict[str, str]:
-    """A description of each transaction that has a lock on these tables, by its id."""
+    """Return a description of each transaction that has a lock on these tables, by the
+    transaction's id. Locks in the `harmless` modes do not count.
+    """
     oids = [session.oid(session.qualified(name)) for name in tables]
     return {
         id: f"process {pid} ({name or 'unnamed'})" if pid else "a prepared transaction"

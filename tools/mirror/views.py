@@ -39,6 +39,7 @@ class View:
     name: str
     """The view's quoted name, with its schema."""
     definition: list[str]
+    """The statements that create the view and give it to its owner."""
     details: list[str]
     """The statements that restore its grants and comments."""
 
@@ -87,14 +88,15 @@ def collect_views(
     """Add these dependents to `views`, each after the views that are built on it. Return the
     dependents, direct or indirect, that are not views that the mirror can restore.
     """
-    others: list[Dependent] = []
-    for each in dependents:
-        if each.view in views:
+    unrestorable: list[Dependent] = []
+    for dependent in dependents:
+        oid = dependent.view
+        if oid in views:
             continue
-        view = View.read(session, each.view) if each.view and each.kind is Kind.VIEW else None
-        if each.view is None or view is None:
-            others.append(each)
+        view = View.read(session, oid) if oid and dependent.kind is Kind.VIEW else None
+        if oid is None or view is None:
+            unrestorable.append(dependent)
         else:
-            others += collect_views(session, dependents_of(session, each.view), views)
-            views[each.view] = view
-    return others
+            unrestorable += collect_views(session, dependents_of(session, oid), views)
+            views[oid] = view
+    return unrestorable

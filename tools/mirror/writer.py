@@ -19,6 +19,10 @@ Each batch takes these steps (`_write_batch`):
 2. It writes the changed actors (`_write_changes`), or everything (`_write_all`). Calling
    `Follower.forget_changes` is what asks for everything.
 3. It stores the new position.
+
+The *labels* of a table or a column are its current and former names in the app (layout.py). A
+*history* is one log of a cluster, and has a random id. A cluster that loses all of its data and
+starts empty keeps its cluster id, but begins another history.
 """
 
 import secrets
@@ -68,6 +72,7 @@ TABLES_CHANGED = (
 columns. The next batch then writes everything, which restores them.
 """
 NEW_TYPE_REFUSED = Obstacle, psycopg.ProgrammingError, psycopg.DataError, psycopg.IntegrityError
+"""The errors with which a user's view, constraint or the like may refuse a column's new type."""
 
 
 class AnotherWrites(Exception):
@@ -100,6 +105,7 @@ class StoredLayout(msgspec.Struct):
 
     tables: dict[str, StoredTable] = {}
     aliases: dict[str, list[str]] = {}
+    """All names that each selected class and each omitted field has ever had (selection.py)."""
     omitted: list[str] = []
     """The omitted fields that the build has."""
     types: dict[str, str] = {}
@@ -164,7 +170,7 @@ class Writer:
     _objects: ObjectCopy | None = field(default=None, init=False)
     _object_tables: list[ObjectRows] = field(factory=list[ObjectRows], init=False)
     _mixed: set[str] = field(factory=set[str], init=False)
-    """The columns of objects that have got a value of a second type."""
+    """The labels of the columns that a value has outgrown since the last `_write_all`."""
     _absent_classes: list[str] = field(factory=list[str], init=False)
     """The selected actor classes that the active build does not have."""
 
@@ -185,6 +191,7 @@ class Writer:
                     raise AnotherWrites
                 self._write_batch(session, complete_at_s, problem, warning)
         except Exception as error:
+            # `Rows` assumes that the lines it has produced were stored, which may be untrue now.
             for rows in self._tables:
                 rows.forget_lines()
             if isinstance(error, TABLES_CHANGED):
@@ -251,32 +258,44 @@ class Writer:
             )
 
     def _follow_objects(self, changes: dict[int, list[bytes]]) -> bool:
-        """Make the changed objects pending. Returns False if they need other tables or types."""
+        """Prepare the rows of the changed objects. Return False if they need other tables or
+        types.
+        """
         assert self._objects is not None
         self._objects.catch_up(changes, self.follower.writes)
         tables = self._objects.tables()
+        # A column among the `misfits` has already had to keep a type that does not fit. Trying
+        # again for each such value would make every batch compare all rows.
         outgrown = {label for rows in tables for label in rows.outgrown_columns() - rows.misfits}
         self._mixed |= outgrown
-        return not outgrown and len(tables) == len(self._object_tables)
+        has_same_tables = len(tables) == len(self._object_tables)  # Tables are only ever added.
+        return not outgrown and has_same_tables
 
     def _write_all(self, session: Session) -> None:
         """Work out the tables of the active build, alter the stored tables to match, and compare
         all rows.
         """
-        machine, position = self.follower.machine, session.qualified(POSITION_TABLE)
-        encoded = session.value(f"SELECT layout::text FROM {position}")
-        stored = msgspec.json.decode(encoded or "{}", type=StoredLayout)
+        machine = self.follower.machine
+        position_table = session.qualified(POSITION_TABLE)
+        stored_json = session.value(f"SELECT layout::text FROM {position_table}")
+        stored = msgspec.json.decode(stored_json or "{}", type=StoredLayout)
         layouts = layouts_of(machine.app)
+        # The user may already name a class or a field that only the next release has.
         selection = self.selection.learning(stored.aliases, layouts + self.follower.local_layouts)
-        self._objects, self._object_tables, self._tables = None, [], []  # They may be large.
+        # The old tables may be large, so free them before the new ones are built.
+        self._objects, self._object_tables, self._tables = None, [], []
         objects = ObjectCopy(ObjectLayouts(machine.app, selection, layouts), machine.state)
         objects.keep_stored_tables(stored.types)
         if objects.layouts.actors:
             self.follower.follow_objects()
         self._objects, self._object_tables = objects, objects.tables()
         self._tables = [Rows(each, objects.reference_text) for each in objects.layouts.of_actors]
-        absent, types = selection.absent(layouts), self._choose_types(stored, may_change=True)
-        is_retyped = any(stored.types.get(label, name) != name for label, name in types.items())
+        absent = selection.absent(layouts)
+        types = self._choose_types(stored, may_change=True)
+        is_retyped = any(
+            label in stored.types and stored.types[label] != type_name
+            for label, type_name in types.items()
+        )
         try:
             with session.savepoint() if is_retyped else nullcontext():
                 alteration = self._store_all(session, stored, selection, absent, types)
@@ -289,7 +308,8 @@ class Writer:
             alteration = self._store_all(session, stored, selection, absent, types)
         self._mixed.clear()
         self.notices = [("info", text) for text in alteration.removals()]
-        if encoded:  # The first tables are what the user has asked for.
+        # Warn of newly published fields, except in the first batch, which the user has asked for.
+        if stored_json:
             self.notices += [("warning", text) for text in alteration.widenings()]
         self._absent_classes = [name for name in selection.classes if name in absent]
 
@@ -307,16 +327,20 @@ class Writer:
         absent: list[str],
         types: dict[str, str],
     ) -> Alteration:
-        """Alter the tables to fit the chosen layouts, and replace all of their rows."""
-        alteration, position = Alteration(session), session.qualified(POSITION_TABLE)
+        """Alter the tables to fit the chosen layouts, and replace all of their rows. `absent` has
+        the selected and omitted names that the build lacks, and `types` is for `StoredLayout`.
+        """
+        alteration = Alteration(session)
+        position_table = session.qualified(POSITION_TABLE)
         alteration.plan(stored.tables, [rows.layout for rows in self._all_tables])
         _refuse_successors(selection, set(stored.omitted) & set(absent), alteration.added)
-        _identify_long_keys(session, self._locks)
+        _give_long_keys_an_identity(session, self._locks)
         prepare_constraints(session, self._locks, alteration.staying)  # It may have to wait too.
         tables = alteration.apply(self._locks)
         omitted = [name for name in selection.omitted if name not in absent]
         layout = StoredLayout(tables, stored.aliases | dict(selection.aliases), omitted, types)
-        session.run(f"UPDATE {position} SET layout = %s", [msgspec.json.encode(layout).decode()])
+        layout_json = msgspec.json.encode(layout).decode()
+        session.run(f"UPDATE {position_table} SET layout = %s", [layout_json])
         session.run(f"DISCARD TEMP; DELETE FROM {session.qualified(LONG_KEYS_TABLE)}")
         created = {layout.name for layout in alteration.created}
         for statements in self._statements(session):
@@ -354,7 +378,10 @@ class Writer:
         """Return the statements for each table, in the order in which to write the tables."""
         tables = {rows.layout.name: rows for rows in self._all_tables}
         constraints = prepare_constraints(session, self._locks, tables)
-        return [Statements(session, tables[name], its) for name, its in constraints.items()]
+        return [
+            Statements(session, tables[name], table_constraints)
+            for name, table_constraints in constraints.items()
+        ]
 
     def _table_warnings(self) -> Iterable[str]:
         for name in self._absent_classes:
@@ -366,6 +393,7 @@ class Writer:
 
 
 def _set_up(session: Session) -> Position:
+    """Create the schema and the mirror's own two tables, and return the first position."""
     # IF NOT EXISTS would need the privilege to create schemas even if this one exists.
     if not session.value("SELECT to_regnamespace(%s)", quoted(session.schema)):
         session.run(f"CREATE SCHEMA {quoted(session.schema)}")
@@ -379,7 +407,7 @@ def _set_up(session: Session) -> Position:
     return Position(id, None, None, None, None, None, None, None)
 
 
-def _identify_long_keys(session: Session, locks: ExclusiveLocks) -> None:
+def _give_long_keys_an_identity(session: Session, locks: ExclusiveLocks) -> None:
     """Give the table of long keys a replica identity. It has no primary key, so a publication of
     all tables would otherwise forbid deleting from it."""
     table = session.qualified(LONG_KEYS_TABLE)
@@ -392,8 +420,8 @@ def _refuse_successors(selection: Selection, vanished: set[str], added: list[str
     """Refuse new fields in a class from which an omitted field has vanished. A migration can move
     the omitted field's values to a new one, which no declaration shows."""
     for name in sorted(vanished):
-        classes = tuple(f"{alias.partition('.')[0]}." for alias in selection.aliases[name])
-        if new := ", ".join(label for label in added if label.startswith(classes)):
+        class_prefixes = tuple(f"{alias.partition('.')[0]}." for alias in selection.aliases[name])
+        if new := ", ".join(label for label in added if label.startswith(class_prefixes)):
             raise Obstacle(
                 f"The omitted field {name} is gone, and its values may now be in {new}. Restart the "
                 f"mirror without omitting {name}, and omit what has taken its place."

@@ -49,6 +49,7 @@ REFUSALS = {
     3: "its disk is full",
     4: "it is stopping",
 }
+"""The wording for each `reason` in a `Refused` frame."""
 Address = tuple[str, int]
 
 
@@ -114,9 +115,11 @@ class AdminClient:
     _greeting: Greeting = field(factory=Greeting, init=False)
     _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
     _received: list[frames.Frame] = field(factory=list[frames.Frame], init=False)
+    """The frames that are decoded, and that `_next_frame` has yet to return."""
 
     def __enter__(self) -> Self:
         try:
+            # A MemberAddress also says which member of which cluster is expected there.
             if isinstance(self.address, MemberAddress):
                 self._reach(self.address)
             else:
@@ -144,11 +147,15 @@ class AdminClient:
         raise OperatorError(f"{self._name} does not lead to replica {member.replica_id}.")
 
     def _greet(self, cluster_id: bytes, untrusted: Address | None) -> None:
+        """Begin the greeting, the exchange that opens a connection. `_next_frame` continues it.
+        `untrusted` is the server's address if the server must not simply be sent the token.
+        """
         trust = _trust_for(self.credentials)
         self._greeting = Greeting(cluster_id, self.credentials.token, untrusted, trust)
         self._send(self._greeting.begin())
 
     def _welcome(self) -> frames.Welcome:
+        """Wait for the frame that ends the greeting, in which the replica names itself."""
         deadline = time.monotonic() + self.deadline_s
         while True:
             frame = self._next_frame(deadline)
@@ -200,6 +207,9 @@ class AdminClient:
         return answer
 
     def _ask(self, kind: int, tag: int, key: bytes, body: bytes, version: int = 0) -> frames.Answer:
+        """Send one request, and wait for its answer. A request has the header of a command. `kind`
+        is the frame's type, and `tag` is a query's message id or a control request's operation.
+        """
         self._request += 1
         length = COMMAND.size + len(key) + len(body)
         header = COMMAND.pack(length, kind, tag, self._session, self._request, 0, len(key), version)
@@ -230,6 +240,9 @@ class AdminClient:
             raise self._unreachable(error.strerror or str(error)) from None
 
     def _next_frame(self, deadline: float) -> frames.Frame:
+        """Return the next frame from the replica. If the greeting needs an answer to that frame,
+        send the answer first.
+        """
         assert self._socket is not None
         while not self._received:
             self._socket.settimeout(max(0.001, deadline - time.monotonic()))

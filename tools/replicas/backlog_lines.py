@@ -17,11 +17,13 @@ def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
     """Yield lines for each class that has effects pending or given up. If the cluster was restored
     from a backup, a first line may say what that means for its effects.
     """
-    if report and report.get("awaits_purpose"):
+    if not report:
+        return
+    if report.get("awaits_purpose"):
         yield AWAITS_PURPOSE
-    elif report and report.get("is_copy"):
+    elif report.get("is_copy"):
         yield IS_COPY
-    for name, effects in report["effects"].items() if report else ():
+    for name, effects in report["effects"].items():
         if effects["pending"]:
             age_s = max(0.0, now_s - effects["oldest_s"])
             line = f"{name}: {effects['pending']:,} pending, the oldest for {_duration(age_s)}"
@@ -47,14 +49,20 @@ def _reasons_to_wait(effects: dict[str, Any]) -> Iterator[str]:
         yield f"{effects['paused']:,} held back by {pauses}: see `leftfold effects`"
     if backlog_s := effects.get("backlog_s"):
         line = f"at {effects['per_second']:g} a second, they take at least {_duration(backlog_s)}"
-        is_too_long = backlog_s > (effects["retry_period_s"] or backlog_s)
+        period_s = effects["retry_period_s"]
+        is_too_long = period_s and backlog_s > period_s
         yield f"{line}, so some will be given up untried" if is_too_long else line
 
 
 def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
     """Yield a line for each hold whose exporter is a minute or more behind."""
-    for name, hold in report["holds"].items() if report else ():
-        if not hold["is_dropped"] and (age_s := now_s - (hold["oldest_s"] or now_s)) >= 60:
+    if not report:
+        return
+    for name, hold in report["holds"].items():
+        if hold["is_dropped"]:  # It has exceeded its limits, and keeps no events any more.
+            continue
+        age_s = now_s - hold["oldest_s"] if hold["oldest_s"] else 0
+        if age_s >= 60:
             limit = f", of at most {_duration(hold['age_max_s'])}" if hold["age_max_s"] else ""
             yield f"hold {name!r}: an event has waited for {_duration(age_s)}{limit}"
 

@@ -37,6 +37,7 @@ class BackupRecord:
     """This replica's failed attempts since its last success or failure-free period."""
     error: str | None = None
     max_age_s: int | None = None
+    """The age at which backups expire, if they do."""
     oldest_s: float | None = None
     """When the cluster's oldest backup was taken."""
     of_other_histories: int = 0
@@ -70,7 +71,8 @@ def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
         return None
     age_s = record.age_s(now_s)
     overdue = age_s > OVERDUE_PERIODS * record.every_s
-    too_old = bool(record.max_age_s and now_s - (record.oldest_s or now_s) > record.max_age_s)
+    oldest_age_s = now_s - record.oldest_s if record.oldest_s else 0
+    too_old = bool(record.max_age_s and oldest_age_s > record.max_age_s)
     return asdict(record) | {"age_s": round(age_s), "overdue": overdue, "too_old": too_old}
 
 
@@ -79,13 +81,12 @@ def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
     if status is None:
         return
     age_s = status["age_s"]
-    age = (
-        f"{age_s} s"
-        if age_s < 120
-        else f"{age_s // 60} min"
-        if age_s < 7_200
-        else f"{age_s // 3_600} h"
-    )
+    if age_s < 120:
+        age = f"{age_s} s"
+    elif age_s < 7_200:
+        age = f"{age_s // 60} min"
+    else:
+        age = f"{age_s // 3_600} h"
     last = f"last {age} ago, up to entry {status['last_entry']}"
     if status["last_s"] is None:
         last = f"none yet, scheduled for {age}"

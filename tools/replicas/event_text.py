@@ -92,6 +92,10 @@ def _origin(record: dict[str, Any]) -> str:
 
 
 def _overrun(fields: dict[str, Any]) -> Iterator[tuple[str, int]]:
+    """Word the event that the app's code has run for longer than its budget. That code is a query,
+    a command's handler, a slice of the preparation for a release, or the entry that changes the
+    build.
+    """
     position = f"{fields.get('index')}.{fields.get('ordinal')}"
     what = "A query" if fields.get("query") else f"The handler at {position}"
     running = f"has been running for more than {fields['budget_ms']} ms"
@@ -131,10 +135,10 @@ def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Ite
     records = report["newest"][:count]
     for record in records:
         where = f"{record['index']}.{record['ordinal']}"
-        # These two codes say that results have differed, and not that a handler has failed.
-        differs = record["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
-        what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
         code = record["code"]
+        # These two codes say that results have differed, and not that a handler has failed.
+        differs = code in (Code.DIFFERENT, Code.DIFFERENT_STATES)
+        what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
         if new and code == Code.DIFFERENT_STATES:  # The next entry usually settles the state.
             code = f"{Code.DIFFERENT} once all have the leader's state, {code} until then"
         yield (
@@ -171,7 +175,7 @@ def traceback_text(failure: dict[str, Any], directory: object) -> str:
         "rolled back and parked (`leftfold parked`)" if failure["is_parked"] else "rolled back"
     )
     count = f"; it has failed {failure['count']:,} times" if failure["count"] > 1 else ""
-    # A function without a key has no actor to name.
+    # A method's name is `Class.method`. A handler without a dot is a function, which has no actor.
     actor = f", for {failure['actor']} {failure['key']!r}," if "." in failure["handler"] else ""
     frames = format_list([(file, line, name, None) for file, line, name in failure["stack"]])
     return (

@@ -108,7 +108,7 @@ class Target:
             )
         if not self.connect and _has_data(self.directory):
             use_credentials_of(self.directory, self.config)
-        return self._address_list(is_named=changes)  # A change always announces where it goes.
+        return self._address_list(always_announce=changes)
 
     def awaited_address_list(self) -> str:
         """The addresses for a server or a worker, which may start before its cluster does."""
@@ -116,7 +116,8 @@ class Target:
             # This process may share LEFTFOLD_DIR with a replica that starts later, or that runs in
             # another container. So treat the directory as found instead of given: an address that
             # is not recorded yet is then predicted, and is no error.
-            return evolve(self, is_given=False)._address_list(is_named=True)
+            as_if_found = evolve(self, is_given=False)
+            return as_if_found._address_list(always_announce=True)
         # Refuse a directory that --dir has named, and that holds no replica. A found directory
         # without data never counts as stopped, and gets a predicted address below.
         if self.is_stopped and not _has_data(self.directory):
@@ -124,7 +125,7 @@ class Target:
                 f"{self.directory} holds no replica, so its address is unknown: start the replica "
                 "first, or use --connect."
             )
-        return self._address_list(is_named=True)
+        return self._address_list(always_announce=True)
 
     def one_replica(self) -> Target:
         """Narrow the cluster of `leftfold up` to its leader, or else to a replica that runs."""
@@ -158,10 +159,9 @@ class Target:
         if self.reason or chosen != self.directory:
             self._say(str(chosen))
 
-    def _address_list(self, *, is_named: bool) -> str:
-        """Return the addresses, separated by commas. `is_named` says whether to name them on stderr
-        even if the choice was obvious, and has nothing to do with `is_given`. The value of
-        --connect is never announced.
+    def _address_list(self, *, always_announce: bool) -> str:
+        """Return the addresses, separated by commas. With `always_announce`, name them on stderr
+        even if the choice was obvious. The value of --connect is never announced.
         """
         if self.connect:
             return self.connect
@@ -169,11 +169,11 @@ class Target:
             text = address_text(self._next_address())
             if why := self._why_without_data():
                 print(f"leftfold: Using {text}, since {why}.", file=sys.stderr)
-            elif is_named or text != address_text((DEFAULT_HOST, DEFAULT_PORT)):
+            elif always_announce or text != address_text((DEFAULT_HOST, DEFAULT_PORT)):
                 print(f"leftfold: Using {text}.", file=sys.stderr)
             return text
         text = ",".join(map(address_text, self._stored_addresses()))
-        if is_named or self.reason:
+        if always_announce or self.reason:
             self._say(f"{self.directory} at {text}")
         return text
 
@@ -206,16 +206,17 @@ class Target:
         if layout := _layout_in(self.directory):
             return layout.addresses
         recorded = recorded_address(self.directory)
-        # The table's first two rows. A found replica that is stopped may come back with other
-        # settings, so its recorded address only serves as the default for the prediction.
-        if is_running(self.directory) or self.is_given:
-            if recorded is not None:
-                return [recorded]
-            if self.is_given:
+        if self.is_given:
+            if recorded is None:
                 raise OperatorError(
                     f"The replica in {self.directory} does not listen yet: try again, or use "
                     "--connect."
                 )
+            return [recorded]
+        if is_running(self.directory) and recorded is not None:
+            return [recorded]
+        # A replica that is stopped may come back with other settings, so its recorded address only
+        # serves as the default for the prediction.
         return [self._next_address(recorded)]
 
     def _next_address(self, last: Address | None = None) -> Address:
@@ -257,6 +258,7 @@ def find_cluster(
             return target
         return Target(running[0], reason=f"{configured} does not exist", config=config)
 
+    # Rules 3 and 4. If neither directory has data, `Target` predicts the address of rule 5.
     chosen = (running or existing or defaults)[0]
     others = [path for path in existing if path != chosen]
     reason = f"for the other, pass --dir {others[0]}" if others else ""

@@ -54,8 +54,9 @@ def _ways_to(
     if not member["serves"]:
         return []
     own = advertised(members, member["id"])
-    if own in given:
-        return [given[given.index(own)]]
+    for address in given:
+        if address == own:  # Addresses are equal whether or not they are marked as given.
+            return [address]
     return [own, *(pinned(address, members, member["id"]) for address in given)]
 
 
@@ -106,6 +107,7 @@ class _Search:
     credentials: Credentials
     refusals: TokenRefusals = field(factory=TokenRefusals)
     replies: dict[Address, dict[str, Any]] = field(factory=dict[Address, dict[str, Any]])
+    """The member list of each replica that has answered its latest request."""
     last_error: str = ""
     silent: set[Address] = field(factory=set[Address])
     """The addresses that have timed out, as advertised ones do behind a firewall."""
@@ -127,14 +129,16 @@ class _Search:
                 return pinned(address, reply, reply["id"]), reply
             if not reply["leader_serves"] or address not in addresses:
                 continue
-            named = advertised(reply, reply["leader"])
-            if named in waiting:
-                waiting.insert(0, waiting.pop(waiting.index(named)))
-            elif named not in addresses and named not in self.silent:
-                waiting.append(named)
+            leader = advertised(reply, reply["leader"])
+            if leader in waiting:
+                queued_leader = waiting.pop(waiting.index(leader))
+                waiting.insert(0, queued_leader)
+            elif leader not in addresses and leader not in self.silent:
+                waiting.append(leader)
         return None
 
     def _members_at(self, address: Address, given: list[Address]) -> dict[str, Any] | None:
+        """Return a replica's member list, or note why it gave none and return None."""
         began_s = time.monotonic()
         try:
             self.replies[address] = ask(address, CONTROL_MEMBERS, credentials=self.credentials)
@@ -163,8 +167,8 @@ class _Search:
                     f"give --connect an address that leads to that replica. {self.last_error}"
                 ).rstrip()
         for reply in self.replies.values():
-            if waiting := damaged_batch(reply, self.credentials):
-                return waiting
+            if explanation := damaged_batch(reply, self.credentials):
+                return explanation
         return (
             "The cluster has no leader: a majority must be running and able to reach each other. "
             f"{''.join(map(_missing_links, self.replies.values()))}{self.last_error}".rstrip()
@@ -176,15 +180,15 @@ def damaged_batch(membership: dict[str, Any], credentials: Credentials | None = 
     damaged, or return "". Only the replica with that batch knows, so its peers are asked too."""
     if membership["leader"]:
         return ""
-    if waiting := membership["damaged_batch"]:
-        return waiting
+    if explanation := membership["damaged_batch"]:
+        return explanation
     for member in membership["members"]:
         if member["serves"] and member["id"] != membership["id"]:
             with suppress(OperatorError):
                 address = advertised(membership, member["id"])
                 reply = ask(address, CONTROL_MEMBERS, credentials=credentials)
-                if waiting := reply["damaged_batch"]:
-                    return waiting
+                if explanation := reply["damaged_batch"]:
+                    return explanation
     return ""
 
 

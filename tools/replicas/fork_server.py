@@ -71,6 +71,7 @@ class Fork:
 
     pid: int
     _status: socket.socket
+    """The socket on which the server sends the exit code."""
     returncode: int | None = field(default=None, init=False)
 
     def __del__(self) -> None:
@@ -189,13 +190,15 @@ def next_fork() -> int:
     `Invocation`."""
     gc.freeze()  # Freezing keeps collections from copying the pages that the forks share.
     server = os.getpid()
+    # The owner has appended the descriptor of the socket for requests to the command line.
     with socket.socket(fileno=int(sys.argv.pop())) as requests:
         while True:
             request, received, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, DESCRIPTORS_MAX)
-            if not request:
+            if not request:  # The owner has closed the socket, or has died.
                 os._exit(0)
-            status, *descriptors = received
-            if not (pid := os.fork()):
+            status, *descriptors = received  # The last of the descriptors is the invocation's.
+            pid = os.fork()
+            if pid == 0:
                 break
             os.setpgid(pid, pid)
             for descriptor in descriptors:
@@ -215,13 +218,16 @@ def _report_on(pid: int, reports: socket.socket, requests: socket.socket) -> Non
     """Send the fork's id, and its exit code once it has one. Exits if `requests` is closed first."""
     with suppress(ConnectionError):
         reports.send(NUMBER.pack(pid))
-    ended, waiting = pidfd_open(pid), select.poll()
-    waiting.register(ended, select.POLLIN)
-    waiting.register(requests, select.POLLHUP)
-    if ended not in dict(waiting.poll()):
+    pidfd = pidfd_open(pid)  # It becomes readable when the fork exits.
+    poller = select.poll()
+    poller.register(pidfd, select.POLLIN)
+    poller.register(requests, select.POLLHUP)
+    events = dict(poller.poll())
+    if pidfd not in events:
         os._exit(0)
-    os.close(ended)
-    code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    os.close(pidfd)
+    _, wait_status = os.waitpid(pid, 0)
+    code = os.waitstatus_to_exitcode(wait_status)
     with suppress(ConnectionError):
         reports.send(NUMBER.pack(code))
 

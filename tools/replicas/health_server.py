@@ -121,7 +121,10 @@ class Probe(http.server.BaseHTTPRequestHandler):
         assert isinstance(self.server, HealthServer)
         health = self.server.health()
         body = f"{health.description}\n" if check else f"Ask for {', '.join(CHECKS)}.\n"
-        self.send_response(404 if check is None else 200 if check(health) else 503)
+        if check is None:
+            self.send_response(404)
+        else:
+            self.send_response(200 if check(health) else 503)
         self.send_header("Content-Type", "text/plain; charset=utf-8")
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")

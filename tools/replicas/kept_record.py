@@ -81,7 +81,11 @@ def kept_by_peers(replica: Path) -> dict[int, list[int] | None]:
             members = ask(address, CONTROL_MEMBERS)
             reached = statuses(address, members)
             peers = [each["id"] for each in members["members"] if each["id"] != members["id"]]
-            return {id: reached[id][1].get("kept", []) if id in reached else None for id in peers}
+            kept: dict[int, list[int] | None] = dict.fromkeys(peers)
+            for id, (_, status) in reached.items():
+                if id in kept:
+                    kept[id] = status.get("kept", [])
+            return kept
     return {}
 
 

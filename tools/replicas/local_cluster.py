@@ -8,6 +8,10 @@ by address. They run as child processes (`leftfold run --json`), and die with th
 
 A replica is five processes: a *supervisor*, which is the child, and the four that it starts. The
 supervisor reports *events*, one JSON object on each line of its stdout.
+
+`Layout` is the contents of cluster.json. The functions after it find free ports, and inspect or
+signal a replica through its directory, so any process can use them. `Member` and `Members` are for
+the process that starts the replicas, and reads their events.
 """
 
 import contextlib
@@ -257,6 +261,7 @@ def kill(replica: LocalReplica) -> int:
 def _is_alive(pid: int) -> bool:
     """Whether a process is alive. A zombie is not: it only waits for its parent to reap it."""
     try:
+        # The state follows the program's name, which is in parentheses and may contain any text.
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
         return False
@@ -370,8 +375,10 @@ class Members:
 
     def start(self, id: int) -> Member:
         """Start or restart one replica."""
-        # With None, the replicas get no --resp. With 0, each gets 0 and picks a free port.
-        resp = () if self.resp is None else ("--resp", str(self.resp and self.resp + id - 1))
+        resp: tuple[str, ...] = ()
+        if self.resp is not None:
+            port = 0 if self.resp == 0 else self.resp + id - 1
+            resp = ("--resp", str(port))
         member = Member(self.layout.app, self.layout.replica(id), (*self.arguments, *resp))
         self.members[id] = member
         member.start(self.errors)
@@ -388,22 +395,19 @@ class Members:
                 time.sleep(seconds)
                 return
             for key, _ in selector.select(seconds):
-                member = self.members[key.data]
+                id = key.data
+                member = self.members[id]
                 for event in member.events():
                     self._keep_output(member.replica, event)
-                    yield key.data, event
+                    yield id, event
                 if not member.alive:
                     member.close()
-                    yield key.data, {"event": "ended", "code": _exit_code(member)}
+                    yield id, {"event": "ended", "code": _exit_code(member)}
 
     def _keep_output(self, replica: LocalReplica, event: dict[str, Any]) -> None:
         """Add handlers' output, tracebacks, stacks and slow calls to the replicas' error file."""
-        if self.errors is None or event["event"] not in (
-            "output",
-            "handler_failed",
-            "overrun",
-            "slow",
-        ):
+        kept_events = "output", "handler_failed", "overrun", "slow"
+        if self.errors is None or event["event"] not in kept_events:
             return
         for message, _ in messages_of(event["event"], event, replica.directory):
             line = f"{event['time']} replica {replica.id}, {message}\n"

@@ -79,7 +79,8 @@ def mirror_status(directory: Path, now_s: float) -> list[dict[str, Any]]:
     mirrors: list[dict[str, Any]] = []
     for path, record in mirror_records(directory).items():
         problem, silent_s = record.problem, now_s - record.written_s
-        if is_silent := silent_s > SILENT_S:
+        is_silent = silent_s > SILENT_S
+        if is_silent:
             silence = f"It has not reported for {silent_s:,.0f} s: start it, or delete {path}."
             problem = f"{problem} {silence}".lstrip()
         mirrors.append(
@@ -97,7 +98,12 @@ def mirror_status(directory: Path, now_s: float) -> list[dict[str, Any]]:
 def mirror_lines(mirrors: list[dict[str, Any]]) -> Iterator[str]:
     """The result of `mirror_status` in human-readable form."""
     for mirror in mirrors:
-        role = "STALLED" if mirror["problem"] else "writing" if mirror["writes"] else "standing by"
+        if mirror["problem"]:
+            role = "STALLED"
+        elif mirror["writes"]:
+            role = "writing"
+        else:
+            role = "standing by"
         line = (
             f"mirror to {mirror['target']}: {role}, the tables are {mirror['lag_s']:,.0f} s behind"
         )

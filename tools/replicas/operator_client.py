@@ -3,6 +3,9 @@
 These tools do not import the app. They ask the cluster to turn what the operator has typed into an
 `EncodedCommand` (`prepare`), send that, and ask the cluster to turn the reply into JSON
 (`print_reply`).
+
+The cluster does those conversions in *system requests*, which leftfold answers itself and which
+have no actor's key (NO_KEY). `ShowReply` is one: it holds an encoded reply, and asks for its JSON.
 """
 
 import getpass
@@ -51,11 +54,11 @@ class _Undecoded(Call):
 
     def result(self, reply: frames.Reply | frames.Answer) -> ShowReply:
         if reply.status == Status.REJECTED:
-            typed = describe_rejection(reply.body)
-            details = (
-                typed and f" [{typed['name']} {msgspec.json.encode(typed['fields']).decode()}]"
-            )
-            raise Rejected(f"{reason_in(reply.body)}{details or ''}")
+            details = ""
+            # A subclass of Rejected has a name and fields, besides its reason.
+            if typed := describe_rejection(reply.body):
+                details = f" [{typed['name']} {msgspec.json.encode(typed['fields']).decode()}]"
+            raise Rejected(f"{reason_in(reply.body)}{details}")
         if reply.status:
             raise failure_of(reply)
         return ShowReply(reply.message_id, reply.version, reply.body)
@@ -95,6 +98,7 @@ class OperatorClient(SystemClient):
     def _request(
         self, key: Any, message: Any, is_query: bool, *others: Any, **named: Any
     ) -> Request:
+        """Build a request as any client does, but take an `_Undecoded` call as it is."""
         if isinstance(message, _Undecoded):
             return message.request(is_query)
         return super()._request(key, message, is_query, *others, **named)

@@ -55,7 +55,9 @@ def overview_lines(fields: dict[str, Any]) -> Iterator[str]:
             f"source {name!r}: {source['taken']} imported, up to {source['position']}; "
             f"{source['returned']} returned, {source['set_aside']} dead-lettered"
         )
-        for letter in source["dead_letters"][-1:]:
+        # A dead letter is a record that the importer has set aside instead of importing it.
+        if source["dead_letters"]:
+            letter = source["dead_letters"][-1]
             reason = one_line(explained_dead_letter(letter["reason"]))
             line += f", last {letter['position']}: {reason}"
         yield line

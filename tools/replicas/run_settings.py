@@ -8,6 +8,10 @@ A flag overrides a variable, and a variable overrides leftfold.toml. Names, type
 from the command's signature, so every flag is also a setting. An invalid value is reported with its
 source, even if a flag overrides it. Options set in none of the three are left to the command, which
 uses the member's last start or the default.
+
+`fill_in` and `fill_in_server` complete a command that is being parsed. The functions `configured*`
+read the same settings for other commands. Both go through `settings_of` or `server_settings_of`,
+which read the sources (`_from_environment`, `_from_file`) and check each value (`_checked`).
 """
 
 import difflib
@@ -76,7 +80,8 @@ def fill_in(arguments: ArgumentCollection) -> None:
     """Fill in the options that were not given as flags. Raises OperatorError."""
     flags = {option.name: option.tokens[-1].value for option in arguments if option.tokens}
     options = options_of(arguments)
-    # `leftfold up` and others start replicas of their own, which must not join the file's cluster.
+    # --end-with marks a replica that `leftfold up` or another command has started for itself. Such
+    # a replica must not join the file's cluster, so it takes no settings.
     if "--end-with" in flags:
         _take_consent(options)
         return
@@ -88,8 +93,9 @@ def fill_in(arguments: ArgumentCollection) -> None:
 
 
 def _take_consent(options: dict[str, Argument]) -> None:
-    """Take the consent to run without a token from its variable, if this system cannot tell users
-    apart."""
+    """Take --insecure-i-know, the consent to run without a token, from its variable. This applies
+    only where the system cannot tell which local user has opened a connection.
+    """
     if _variable(CONSENT) in os.environ and CONSENT in options and not can_tell_users():
         for name, setting in _from_environment({CONSENT: options[CONSENT]}):
             _set(name, options[name], setting)
@@ -176,9 +182,10 @@ def _set(name: str, option: Argument, setting: Setting) -> None:
 
 def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
     """The settings from the environment and the file, unless overridden. Raises OperatorError."""
-    explicit = {name for name, option in options.items() if option.tokens}
-    from_environment, from_file = dict(_from_environment(options)), _from_file(options, file)
-    if "tls-certificate" not in {*explicit, *from_environment, *from_file}:
+    given_as_flags = {name for name, option in options.items() if option.tokens}
+    from_environment = dict(_from_environment(options))
+    from_file = _from_file(options, file)
+    if "tls-certificate" not in {*given_as_flags, *from_environment, *from_file}:
         # This replica has no TLS. So LEFTFOLD_TLS_AUTHORITY, if set, is meant for the operator's
         # commands, which read the same variable.
         from_environment.pop("tls-authority", None)
@@ -189,8 +196,9 @@ def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, S
     settings: dict[str, Setting] = {}
     # Each layer gives only the names that neither a flag nor an earlier layer has set.
     for layer in (from_environment, from_file):
-        settings |= {name: setting for name, setting in layer.items() if name not in explicit}
-        explicit |= layer.keys()
+        for name, setting in layer.items():
+            if name not in given_as_flags and name not in settings:
+                settings[name] = setting
     return settings
 
 
@@ -202,8 +210,8 @@ def misspelled_variables(names: list[str]) -> Iterator[str]:
     known = [_variable(name).removeprefix(PREFIX) for name in names]
     for variable in sorted(os.environ):
         name = variable.removeprefix(PREFIX)
-        if name != variable and name not in known and variable != TOKEN_VARIABLE:
-            for close in difflib.get_close_matches(name, known, 1, 0.75):
+        if variable.startswith(PREFIX) and name not in known and variable != TOKEN_VARIABLE:
+            for close in difflib.get_close_matches(name, known, n=1, cutoff=0.75):
                 yield f"{variable} is not a setting, and is ignored. Did you mean {PREFIX}{close}?"
 
 
@@ -247,6 +255,7 @@ def _from_file(
         if name not in options:
             raise OperatorError(f"{source}: there is no setting {name}. {nearest(name, options)}")
         settings[name] = _checked(name, options[name], value, source)
+        # Make a path relative to the file's folder. `backup` may also be NEVER, or a URL.
         is_path = name in PATHS and (name, value) != ("backup", NEVER)
         if is_path and value and "://" not in value and file.path is not None:
             settings[name] = Setting(str(file.path.parent / os.path.expanduser(value)), source)
@@ -257,7 +266,8 @@ def _checked(name: str, option: Argument, value: object, source: str) -> Setting
     if _is_list(option):
         return Setting(_strings(name, value, source), source)
     kind = _kind(option)
-    if type(value) is not kind and (kind, type(value)) != (float, int):
+    is_int_for_float = kind is float and type(value) is int
+    if type(value) is not kind and not is_int_for_float:
         raise OperatorError(f"{source}: {name} must be {KINDS[kind]}.")
     for validator in cast(tuple[Callable[..., None], ...], option.parameter.validator):
         try:

@@ -50,8 +50,8 @@ class Servers:
         forget_ended_servers(self._directory)
         for command in NAMES:
             with suppress(OSError):
-                _path(self._directory, command, True).unlink(missing_ok=True)
-                down = _path(self._directory, command, False)
+                _path(self._directory, command, listens=True).unlink(missing_ok=True)
+                down = _path(self._directory, command, listens=False)
                 if command in self._is_listening:
                     down.touch()
                 else:
@@ -65,8 +65,9 @@ class Servers:
 
         def note(event: str, fields: dict[str, Any]) -> None:
             if event in ("ready", "down", "exited"):
-                listens = self._is_listening[command] = event == "ready"
-                with suppress(OSError):  # After a failed start, it has that name already.
+                listens = event == "ready"
+                self._is_listening[command] = listens
+                with suppress(OSError):  # After a failed start, the file is `.down` already.
                     before = _path(self._directory, command, not listens)
                     before.rename(_path(self._directory, command, listens))
             on_event(event, fields)

@@ -50,11 +50,14 @@ def _can_start_again() -> bool:
     """Return whether the program can safely execute itself again: it is leftfold's own program, and
     no interpreter option, instrumentation, encoding or variable would be lost.
     """
+    # Take the words between the interpreter and the command's arguments: the interpreter's options,
+    # and the script or the module.
     program = sys.orig_argv[1 : 1 - len(sys.argv)]
     is_script = program == sys.argv[:1] and os.path.basename(sys.argv[0]) == "leftfold"
+    is_module = program in (["-m", "leftfold.tools"], ["-P", "-m", "leftfold.tools"])
     streams = (sys.stdin, sys.stdout, sys.stderr)
     return (
-        (is_script or program in (["-m", "leftfold.tools"], ["-P", "-m", "leftfold.tools"]))
+        (is_script or is_module)
         and not is_instrumented()
         and {"-h", "--help"}.isdisjoint(sys.argv)
         and all(getattr(stream, "encoding", None) == "utf-8" for stream in streams)
@@ -75,7 +78,9 @@ def _guess_seed() -> int | None:
     directory = _option("dir", "-d") or (configured if "dir" in table else "leftfold-data")
     with suppress(FileNotFoundError), open(f"{directory}/identity.json", "rb") as identity:
         # Importing `json` would take longer than all the rest.
-        return int(identity.read().split(b'"hash_seed":')[1].split(b",")[0]) & 0xFFFF_FFFF
+        after_key = identity.read().split(b'"hash_seed":')[1]
+        digits = after_key.split(b",")[0]
+        return int(digits) & 0xFFFF_FFFF  # PYTHONHASHSEED has 32 bits.
     if any(_option(name) or name in table for name in ("cluster", "join")):
         return None
     return int.from_bytes(os.urandom(4), "little")

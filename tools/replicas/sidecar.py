@@ -42,7 +42,10 @@ HEARTBEAT_S = 2.0
 MISSED_HEARTBEATS_MAX = 15
 PARENT_VARIABLE = "LEFTFOLD_SIDECAR_OF"
 CODE_VARIABLE = "LEFTFOLD_SIDECAR_CODE_FD"
-"""Names the file in which a server keeps its code for its next process (sidecar_code.py)."""
+"""Gives the child the descriptor of a file in memory, which outlives it. A child such as the web
+server records the app's code there. After a crash, the next child then runs the same code, even if
+the files on disk have changed (sidecar_code.py).
+"""
 
 
 @define(eq=False)
@@ -86,6 +89,7 @@ class Sidecar:
     _missed_heartbeats: int | None = field(default=None, init=False)
     """How many heartbeats the child has missed, or None until it has sent one."""
     _restart_reason: str = field(default="", init=False)
+    """The reason that was passed to `restart` for the current child, if any."""
     _ready: dict[str, Any] | None = field(default=None, init=False)
     """The fields of the last "ready" event, or None if no child has sent one."""
     _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_MAX), init=False)
@@ -187,7 +191,9 @@ class Sidecar:
         delay_s = 0.0
         while True:
             began_s = time.monotonic()
-            if self._ready is None:  # Code that has never served may have been corrected since.
+            # If no child has ever been ready, the app's code may be at fault, and the user may have
+            # corrected it. Discard the recorded code, so that the next child loads it from disk.
+            if self._ready is None:
                 os.ftruncate(code_fd, 0)
                 os.pwrite(code_fd, self.code, 0)
             try:
@@ -199,8 +205,12 @@ class Sidecar:
                 self.on_event("exited", {"reason": reason})
             if self.restart_s is None:
                 return
-            is_failing = time.monotonic() - began_s < RESTART_S_MAX
-            delay_s = max(self.restart_s, min(2 * delay_s, RESTART_S_MAX) if is_failing else 0)
+            has_exited_soon = time.monotonic() - began_s < RESTART_S_MAX
+            if has_exited_soon:
+                doubled_s = min(2 * delay_s, RESTART_S_MAX)
+                delay_s = max(self.restart_s, doubled_s)
+            else:
+                delay_s = self.restart_s
             if self._stopping.wait(delay_s):
                 return
 
@@ -210,9 +220,10 @@ class Sidecar:
             if self._stopping.is_set():
                 return "was stopped"
             self._restart_reason = ""
-            process, output = (
-                self._fork(self.interpreter, code_fd) if self.interpreter else self._spawn(code_fd)
-            )
+            if self.interpreter:
+                process, output = self._fork(self.interpreter, code_fd)
+            else:
+                process, output = self._spawn(code_fd)
             self._process = process
         if self.expendable:
             make_expendable(process.pid)
@@ -278,7 +289,8 @@ class Sidecar:
 
     def _deliver(self, event: str, fields: dict[str, Any]) -> None:
         if event == "heartbeat":
-            is_first, self._missed_heartbeats = self._missed_heartbeats is None, 0
+            is_first = self._missed_heartbeats is None
+            self._missed_heartbeats = 0
             if is_first:
                 threading.Thread(
                     target=self._kill_if_hung, args=[self._process], name="watchdog", daemon=True

@@ -60,6 +60,7 @@ class SidecarCode:
     def __attrs_post_init__(self) -> None:
         if self._file is None:
             return
+        # Load the records, and cut off whatever follows the last whole one.
         end = self._file.seek(0)
         with suppress(EOFError, pickle.UnpicklingError):  # A kill may have cut the last one short.
             while True:
@@ -91,7 +92,10 @@ class SidecarCode:
     def load_app(self, name: str, config: Path | None) -> App:
         """The app, with the settings in the config file. Raises OperatorError."""
         if self._file is not None:
-            on_disk = UncachedFinder(name.partition(":")[0].partition(".")[0])
+            module = name.partition(":")[0]
+            top_level_package = module.partition(".")[0]
+            on_disk = UncachedFinder(top_level_package)
+            # An import of one of the app's modules now tries the records before the disk.
             sys.meta_path[:0] = [_RecallingFinder(self, on_disk), on_disk]
         settings = self.settings_file(config).app_values()
         return load_app(name, self.directory, settings, substitute=self._kept_file)

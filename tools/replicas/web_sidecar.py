@@ -62,7 +62,8 @@ def web_sidecar(
 
     def translate(event: str, fields: dict[str, Any]) -> None:
         if event == "ready":
-            sidecar.arguments = arguments(fields["address"][1])
+            # A restart must use the same port, even if this one was picked as a free port.
+            sidecar.arguments = arguments(port=fields["address"][1])
         if report is None:
             return
         if event == "ready":
@@ -129,7 +130,9 @@ def renew_gateway_token(sidecar: Sidecar, config: ReplicaConfig) -> None:
     """
     secret, best = sidecar.environment.get(TOKEN_VARIABLE), config.token_for("gateway")
     roles = {token.secret: token.role for token in config.all_tokens}
-    if secret not in (None, best) and roles.get(secret) not in ("gateway", "operator"):
+    if secret is None or secret == best:
+        return
+    if roles.get(secret) not in ("gateway", "operator"):
         sidecar.restart("needs another token", {TOKEN_VARIABLE: best})
 
 

@@ -47,6 +47,7 @@ class Finding:
     history: History
     error: Exception
     search_s: float
+    """How long the search took to find the bug."""
 
     def shrink(self, generator: Generator, replayers: Replayers | None) -> bool:
         """Shrink the history, and show the progress. Return False if the time has run out."""
@@ -77,10 +78,16 @@ class Finding:
     def _error_of(
         self, candidate: History, setup: Setup, replayers: Replayers | None
     ) -> Exception | None:
+        """Run a history, and return its error, if any. The other processes replay it only if the
+        bug is nondeterminism.
+        """
         scenario, raised = steps.replay(candidate, setup)
         if raised is None and replayers and isinstance(self.error, Nondeterminism):
             difference = replayers.first_difference([scenario])
-            return difference and difference[1]
+            if difference is None:
+                return None
+            _, nondeterminism = difference
+            return nondeterminism
         return raised
 
 

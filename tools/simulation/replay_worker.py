@@ -93,6 +93,9 @@ def save(log: Log, directory: Path) -> None:
     ]
 
     def with_sources(time_ns: int, kind: int, body: bytes) -> tuple[int, int, bytes]:
+        """Replace an entry's build record, which has only the App's index, with the whole record.
+        It keeps the entry's rules, and any consent to drop stored values.
+        """
         is_build = kind in (EntryKind.TERM_START, EntryKind.UPGRADE)
         record = BuildRecord.read(body) if is_build else None
         if record is None:

@@ -55,6 +55,7 @@ class Replayers:
     def __exit__(self, *exc_info: object) -> None:
         for worker in self._workers:
             worker.kill()
+            # Leaving a Popen's block closes its pipes, and waits for the process.
             with suppress(OSError), worker:
                 pass
 
@@ -78,7 +79,8 @@ class Replayers:
         own, self._own = self._own, []
         if not own:
             return None
-        first, second = _receive(self._workers[0]), _receive(self._workers[1])[1:]
+        first = _receive(self._workers[0])
+        second = _receive(self._workers[1])[1:]  # Leave out the extra log that `submit` has added.
         # This process's hash seed is random, so the other two are compared first.
         for runs, circumstance in ((second, "with another hash seed"), (own, "in another process")):
             for number, (expected, actual) in enumerate(zip(first, runs, strict=True)):
@@ -86,8 +88,10 @@ class Replayers:
                     index = next(
                         index for index in range(len(expected)) if expected[index] != actual[index]
                     )
-                    what = f"entry {index + 1} has other outputs"
-                    what = "the final state differs" if index == len(expected) - 1 else what
+                    if index == len(expected) - 1:
+                        what = "the final state differs"
+                    else:
+                        what = f"entry {index + 1} has other outputs"
                     return number, Nondeterminism(
                         f"{what} when the log is replayed {circumstance}. Look for iteration over "
                         "a set, hash(), id(), or state in a global variable"
@@ -121,6 +125,7 @@ def log_of(scenario: Scenario) -> Log:
     entries = [(entry.time_ns, int(entry.kind), entry.body) for entry in scenario.log]
     machine = scenario.machine
     apps = tuple(map(name_of, scenario.offered))
+    # In a scenario, a build's name is the index of its App.
     active = int(machine.build.names or 0) if machine.build else 0
     return Log(apps, machine.limits, machine.seed, entries, active)
 

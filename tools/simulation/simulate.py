@@ -185,24 +185,23 @@ def simulate(
         _check_empty_state(setup)
         if start is not None:
             setup = starting_from(start, setup)
-        if setup.given:
+        if setup.given:  # The fixture has changed the state outside the log, so no replay has that.
             _warn(GIVEN_STATE)
             determinism = False
         if determinism:
             for version in filter(None, (app, previous)):
-                name_of(version)
+                name_of(version)  # This raises now if another process could not import the App.
         generator = Generator(setup, seed, strategies or {}, keys or {}, callers)
         began_s, commands = time.monotonic(), 0
-        stack.callback(gc.set_threshold, *(thresholds := gc.get_threshold()))
-        gc.set_threshold(thresholds[0] and max(thresholds[0], COLLECT_OBJECTS))
+        _collect_garbage_rarely(stack)
         replayers = stack.enter_context(Replayers()) if determinism else None
-        searching = stack.enter_context(ExitStack())
-        advance = searching.enter_context(progress("simulating", count, "histories"))
+        progress_bar = stack.enter_context(ExitStack())  # `fail` closes it early.
+        advance = progress_bar.enter_context(progress("simulating", count, "histories"))
         batch: list[tuple[History, Scenario]] = []
         submitted: list[History] = []
 
         def fail(history: History, error: Exception) -> SimulationFailed:
-            searching.close()
+            progress_bar.close()
             announce(history, error)
             collect()  # Nondeterminism in an earlier history may be the cause.
             finding = Finding(history, error, search_s=time.monotonic() - began_s)
@@ -210,7 +209,8 @@ def simulate(
 
         def collect() -> None:
             if replayers and (difference := replayers.collect()):
-                raise fail(submitted[difference[0]], difference[1])
+                position, nondeterminism = difference
+                raise fail(submitted[position], nondeterminism)
 
         for number in range(count):
             history, scenario, error = generator.history(number, steps_max)
@@ -236,6 +236,14 @@ def simulate(
     for warning in _warnings(generator, has_budget=has_budget, has_start=start is not None):
         _warn(warning)
     return _summary(generator, count, commands, time.monotonic() - began_s)
+
+
+def _collect_garbage_rarely(stack: ExitStack) -> None:
+    """Raise the garbage collector's threshold until `stack` is closed."""
+    thresholds = gc.get_threshold()
+    stack.callback(gc.set_threshold, *thresholds)
+    if thresholds[0] != 0:  # 0 means that the user has turned collections off.
+        gc.set_threshold(max(thresholds[0], COLLECT_OBJECTS))
 
 
 def _warnings(generator: Generator, *, has_budget: bool, has_start: bool) -> list[str]:
@@ -344,7 +352,7 @@ def _save(
     if setup.given:
         raise ValueError("`start` has state that no command has created.")
     scenario, _ = steps.replay(history, setup)
-    name_of(scenario.apps[-1])
+    name_of(scenario.apps[-1])  # Raise before making a directory, if the App cannot be imported.
     if parent is not None:
         os.makedirs(parent, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="leftfold-history-", dir=parent)).absolute()

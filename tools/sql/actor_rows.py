@@ -19,6 +19,9 @@ def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Conver
     """Return an Arrow table of these actors, or of the items of one of their dicts. Only the
     columns that the SQL statement needs are converted; the others are left out or filled with
     nulls.
+
+    `rows` begins as the actors, and becomes the values of their dicts if the table has a `path`.
+    The columns are then added in order: `key`, `item_key`, and `value` or the fields.
     """
     label, needs, names = table.label, converter.needs, converter.names()
     kind = simplified(table.kind)
@@ -35,11 +38,15 @@ def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Conver
             holders += set(map(type, rows))
             rows = attribute(rows, name)
         dicts = converter.checked(rows, (dict, Table), label)
-        keys = chain.from_iterable(map(repeat, actors, (len(mapping or ()) for mapping in dicts)))
+        # Repeat each actor's key once for each item of its dict.
+        sizes = (len(mapping or ()) for mapping in dicts)
+        keys = chain.from_iterable(map(repeat, actors, sizes))
         item_keys, rows = items_of(dicts)
         converter = converter.of_field(".".join(table.path)).of_items(dicts, item_keys)
     columns: dict[str, Array] = {}
     name = names.prefixed("key", "the actor's key", is_ours=True)
+    # An actor's own table has one row for each key. If the statement sorts by all columns, and by
+    # the key first, the other columns never break a tie, and count as merely listed.
     if name == "key" and not table.path and needs.if_keys_differ is not None:
         converter = evolve(converter, needs=needs.if_keys_differ)
     if needs.column(name):

@@ -29,6 +29,7 @@ class ActorTable:
     path: tuple[str, ...] = ()
     """The fields that lead from the actor to the dict; empty for the actors themselves."""
     item_key: info.Type | None = None
+    """The type of the dict's keys; None for the actors themselves."""
 
     @property
     def label(self) -> str:
@@ -63,7 +64,9 @@ def actor_tables(app: App, names: Names) -> dict[str, ActorTable]:
 def _dicts(
     kind: info.DataclassType, outer: tuple[type, ...]
 ) -> Iterator[tuple[tuple[str, ...], info.DictType]]:
-    """Yield the dicts among the fields of a class and of its nested objects, each with its path."""
+    """Yield the dicts among the fields of a class and of its nested objects, each with its path.
+    `outer` has the enclosing classes, which are not entered again.
+    """
     outer = (*outer, kind.cls)
     for declared in kind.fields:
         inner = simplified(declared.type)

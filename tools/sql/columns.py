@@ -11,6 +11,10 @@ unless the user passes --accept-inexact.
 
 A DECIMAL column has one number of decimal places, so 9.5 beside 0.125 is *padded* to 9.500.
 stored_places.py explains when that matters, and how it is avoided.
+
+`Converter.array` is the center: it converts all values of one column at once, by their type.
+Scalars go to CONVERTERS, or to `_decimals`. For lists, dicts and records, it flattens the parts of
+all values into columns of their own, and calls itself for those. Anything else becomes JSON.
 """
 
 import math
@@ -66,10 +70,11 @@ def _uuids(values: Sequence[UUID | None]) -> Array:
 
 
 def _datetimes(values: Sequence[datetime | None]) -> Array:
-    is_aware = {value.tzinfo is not None for value in values if value is not None}
-    if len(is_aware) > 1:  # No timestamp type holds both without guessing a zone.
+    awareness = {value.tzinfo is not None for value in values if value is not None}
+    has_aware, has_naive = True in awareness, False in awareness
+    if has_aware and has_naive:  # No timestamp type holds both without guessing a zone.
         return strings([value and value.isoformat() for value in values])
-    return pa.array(values, pa.timestamp("us", None if False in is_aware else "UTC"))
+    return pa.array(values, pa.timestamp("us", None if has_naive else "UTC"))
 
 
 def _timedeltas(values: Sequence[timedelta | None]) -> Array:
@@ -141,10 +146,8 @@ class Converter:
         outer: tuple[type, ...] = (),
     ) -> Array:
         """Convert the values of the table column `name`, as the statement's use of it requires."""
-        is_computed, needs_numbers = (
-            self.needs.computes_with(name),
-            self.needs.needs_as_number(name),
-        )
+        is_computed = self.needs.computes_with(name)
+        needs_numbers = self.needs.needs_as_number(name)
         converter = evolve(self, is_computed=is_computed, needs_numbers=needs_numbers)
         return converter.array(kind, values, label, outer)
 
@@ -153,8 +156,9 @@ class Converter:
         return evolve(self, place_of=within(self.place_of, name))
 
     def of_items(self, containers: Sequence[Any], keys: Sequence[Any] | None = None) -> Converter:
-        """Return a converter for the items of all these values, which are under `keys` or else
-        named by position."""
+        """Return a converter for the items of all these containers, taken as one flat column. For
+        dicts, `keys` has the key of each item. The items of lists are named by their positions.
+        """
         starts = _starts(containers)
 
         def place_of(position: int) -> str:
@@ -189,8 +193,8 @@ class Converter:
                 return self._mixed_numbers(self.checked(values, (*NUMBERS,), label), label)
             case info.EnumType():
                 members = self.checked(values, (kind.cls,), label)
-                inner = common_type(member.value for member in kind.cls)
-                return self.array(inner, attribute(members, "value"), label)
+                value_type = common_type(member.value for member in kind.cls)
+                return self.array(value_type, attribute(members, "value"), label)
             case info.SetType() | info.FrozenSetType():
                 sets = self.checked(values, (set, frozenset), label)
                 ordered = [None if value is None else in_order(list(value)) for value in sets]
@@ -202,21 +206,9 @@ class Converter:
                 return pa.ListArray.from_arrays(_offsets(lists), items, mask=_nulls(lists))
             case info.DictType():
                 dicts = self.checked(values, (dict, Table), label)
-                flat_keys, flat_values = items_of(dicts)
-                # The keys of a MAP must stay distinct, so they are converted as if only listed,
-                # which never rounds them. A key with a named tuple in it would become a struct,
-                # which cannot be a key in JSON output, so it is stored as JSON.
-                inside = (member.info for member in all_members(kind.key_type))
-                is_named = any(isinstance(part, NamedTupleType) for part in inside)
-                key_type = JSON if is_named else kind.key_type
-                keeps_places = self.keeps_places and not self.is_computed
-                of_keys = evolve(self, is_computed=False, keeps_places=keeps_places)
-                keys = of_keys.array(key_type, flat_keys, label, outer)
-                of_values = self.of_items(dicts, flat_keys)
-                items = of_values.array(kind.value_type, flat_values, label, outer)
-                # A MAP cannot have these keys, so such dicts fall through to JSON.
-                if not keys.null_count and not _has_nan(keys):
-                    return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
+                maps = self._maps(kind, dicts, label, outer)
+                if maps is not None:  # Otherwise the dicts fall through to JSON.
+                    return maps
             case info.DataclassType() if kind.fields and kind.cls not in outer:
                 records = self.checked(values, (get_origin(kind.cls) or kind.cls,), label)
                 outer = (*outer, kind.cls)
@@ -239,6 +231,29 @@ class Converter:
         declared = None if kind is JSON else kind
         cells = unfolded_cells(values, declared, self.place_of)
         return json_strings([None if cell is None else encode_json(cell, STATE) for cell in cells])
+
+    def _maps(
+        self, kind: info.DictType, dicts: Sequence[Any], label: str, outer: tuple[type, ...]
+    ) -> Array | None:
+        """Convert dicts to a MAP column. Return None if a key is NULL or NaN, which a MAP cannot
+        have.
+        """
+        flat_keys, flat_values = items_of(dicts)
+        # A key with a named tuple in it would become a struct, which cannot be a key in JSON
+        # output, so it is stored as JSON.
+        key_parts = (member.info for member in all_members(kind.key_type))
+        has_named_tuple = any(isinstance(part, NamedTupleType) for part in key_parts)
+        key_type = JSON if has_named_tuple else kind.key_type
+        # The keys of a MAP must stay distinct, so they are converted as if the statement only
+        # listed them, which never rounds them.
+        keeps_places = self.keeps_places and not self.is_computed
+        key_converter = evolve(self, is_computed=False, keeps_places=keeps_places)
+        keys = key_converter.array(key_type, flat_keys, label, outer)
+        value_converter = self.of_items(dicts, flat_keys)
+        items = value_converter.array(kind.value_type, flat_values, label, outer)
+        if keys.null_count or _has_nan(keys):
+            return None
+        return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
 
     def check_unsorted(self, name: str, label: str) -> None:
         """Report a flaw if the statement sorts this JSON column, where 9 comes after 10."""
@@ -266,7 +281,7 @@ class Converter:
         if (exact := exact_decimals(values)) is not None:
             if self.keeps_places and places_differ(values):
                 if not self.is_computed:
-                    return marked(values)
+                    return marked(values)  # They travel as text, and are shown as Decimals.
                 self.padded.append(label)
             return exact
         cause = f"{label} holds values that do not fit in one DECIMAL of {DIGITS_MAX} digits"
@@ -288,6 +303,7 @@ class Converter:
         types = set(map(type, values))
         if types <= {int, bool, NoneType}:
             return integers(cast(Sequence[int | None], values))
+        # A float holds integers exactly only up to 2**53.
         has_long_integer = any(abs(value) > 2**53 for value in values if isinstance(value, int))
         if Decimal not in types and not has_long_integer:
             return floats(values)

@@ -35,6 +35,7 @@ NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z|\A\s|\s\Z')
 """Matches a CSV field that needs quotes. That includes the empty string, which is not NULL, and the
 line with which PostgreSQL's COPY ends."""
 STRING_OR_NON_FINITE = re.compile(r'"(?:[^"\\]|\\.)*"|(NaN|-?Infinity)')
+"""Captures a bare NaN or infinity in JSON. It matches strings only to skip over their contents."""
 ENCODER = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -58,6 +59,7 @@ def as_strings(relation: DuckDBPyRelation, columns: list[Column]) -> DuckDBPyRel
 
     expressions: list[str] = []
     for number, (column, kind) in enumerate(zip(columns, relation.types, strict=True), 1):
+        # In DuckDB's SQL, #1 is the first column.
         value = mapped(f"#{number}", kind, _in_hexadecimal, json_keys=True)
         # DECIMALs go through JSON too: a cast writes 0.5 as .5 if the type has no digits before the
         # point.
@@ -84,7 +86,11 @@ def write_rows(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 
 def write_json(table: Any, columns: list[Column], output: IO[bytes]) -> None:
     """Write a JSON array with an object for each row, one per line."""
-    is_json = [c.is_number or c.type == "BOOLEAN" or NESTED.fullmatch(c.type) for c in columns]
+    # The text of these columns is JSON already. That of the others becomes a JSON string.
+    is_json = [
+        column.is_number or column.type == "BOOLEAN" or NESTED.fullmatch(column.type)
+        for column in columns
+    ]
     separator = b"\n"
     output.write(b"[")
     for row in rows_of(table):

@@ -7,7 +7,12 @@ events that carry *posts*, which are commands for other clusters.
 
 Each message is decoded by the build that was active at its entry. For speed, a `StepBatch`
 (history/batches.py) keeps the clients' successful commands in columns (`commands`), and only the
-remaining steps as objects (`others`). So most columns are computed in two ways here.
+remaining steps as objects (`others`). So most columns are computed in two ways here:
+`_command_values` for the former, and `_step_value` for the latter.
+
+`Recorder` collects steps and events while the entries are applied, and passes them in batches to a
+`LogTable` for each table. An entry's *egress* is its output: the replies and events, as bytes. A
+message's *kind* is one number that holds its class's id and its version.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -89,12 +94,13 @@ class LogTable:
     def add(self, count: int, column: Callable[[str], Sequence[Any]]) -> None:
         """Append rows. `column` gives the values of a needed column, already encoded for a JSON
         column."""
-        arrays = {
-            name: _array(name, kind, column("time_ns" if kind == TIME else name))
-            if self.needs.column(name)
-            else pa.nulls(count)
-            for name, kind in self.columns.items()
-        }
+        arrays: dict[str, Array] = {}
+        for name, kind in self.columns.items():
+            if self.needs.column(name):
+                values = column("time_ns" if kind == TIME else name)
+                arrays[name] = _array(name, kind, values)
+            else:
+                arrays[name] = pa.nulls(count)
         self._batches.append(pa.record_batch(arrays))
 
     def finish(self) -> Any:
@@ -149,7 +155,8 @@ class Recorder:
         if self._steps is not None:
             self._steps.collect(self._batch, entry, body, egress)
         others = self._batch.others
-        # An entry of commands was cut at `last` before it was applied, but other entries were not.
+        # An entry of commands was cut at `last` before it was applied. Any other entry was applied
+        # whole, so its steps after `last` have to be dropped here.
         if last is not None:
             while others and others[-1].entry is entry and others[-1].step.ordinal > last:
                 others.pop()
@@ -211,6 +218,7 @@ def _command_values(app: App, batch: StepBatch, name: str) -> Iterable[Any]:
         case "session":
             return by_value(commands.session, bytes.hex)
         case "status" | "via" | "error" | "result":
+            # These are the same for every successful command of a client. The last two are NULL.
             return repeat({"status": OK, "via": str(Via.CLIENT)}.get(name))
         case _:
             return getattr(commands, name)

@@ -60,6 +60,7 @@ def json_column(
 def _of_one_kind(
     app: App, are_commands: bool, kind: int, bodies: list[bytes]
 ) -> Sequence[bytes | None]:
+    """Convert messages of one class and version. Only the current version has a fast path."""
     id, version = id_of(kind), kind >> VERSION_SHIFT
 
     def one_by_one(body: bytes) -> bytes | None:
@@ -69,7 +70,8 @@ def _of_one_kind(
             return json_of(fields_of(app.decode(id, body, version)))
         return None
 
-    if id == POST:  # A reply of None has the same id, and no body.
+    # A post is a command for another cluster. A reply of None has the same id, and no body.
+    if id == POST:
         return [json_of(to_plain(decode_post(body))) if body else None for body in bodies]
     if version == app.versions.get(id, 0):
         with suppress(Exception):  # msgspec does not write some values, such as a deque.
@@ -82,13 +84,16 @@ def _all_at_once(
 ) -> Sequence[bytes | None]:
     """Convert messages of one class on the fast path. `one_by_one` is the slow path."""
     array = array_head(len(bodies)) + b"".join(bodies)
-    # Only the decoder of a single message reads the offsets that a request has marked.
+    # A request may mark its timestamps with their UTC offsets. The decoder of a list does not read
+    # those marks, as that of a single message does, so they are converted beforehand.
     values: list[Any] = decoder(list[cls])(with_offsets(array, with_offset))
+    # In JSON, a member of a union gets a tag that names its class. Only the slow path adds tags.
     has_tags = bool(getattr(cls, "__union_fields__", ()))
-    if is_boxed(cls):
+    if is_boxed(cls):  # The class only wraps one value, such as a method's plain result.
         values = list(map(attrgetter("value"), values))
         has_tags = TaggedUnion.exists and not UNTOUCHED.issuperset(map(type, values))
     elif are_commands and message_names(cls) and len(attrs.fields(cls)) > 1:
+        # These are the arguments of calls.
         values = _in_parameter_order(cls, values)
     if has_tags:
         return list(map(one_by_one, bodies))
@@ -101,20 +106,22 @@ def _all_at_once(
     # writes as null), for very long integers, and for a message that is None.
     if not (has_number_keys or has_hidden_floats or is_long or b"null" in texts):
         return texts
-    return [
-        one_by_one(body)
-        if text == b"null"
-        or len(text) > INTEGER_CHARACTERS_MAX
-        or (has_hidden_floats and b"null" in text)
-        or (has_number_keys and NUMBER_AS_KEY.search(text))
-        else text
-        for text, body in zip(texts, bodies, strict=True)
-    ]
+    results: list[bytes | None] = []
+    for text, body in zip(texts, bodies, strict=True):
+        may_differ = (
+            text == b"null"
+            or len(text) > INTEGER_CHARACTERS_MAX
+            or (has_hidden_floats and b"null" in text)
+            or (has_number_keys and NUMBER_AS_KEY.search(text))
+        )
+        results.append(one_by_one(body) if may_differ else text)
+    return results
 
 
 def _in_parameter_order(cls: type, calls: list[Any]) -> list[Any]:
     """Convert calls to Structs, so that their fields are written in parameter order. msgspec would
     sort an attrs class's fields by name."""
     names = {f"field_{at}": declared.name for at, declared in enumerate(attrs.fields(cls))}
-    ordered = msgspec.defstruct("Call", list(names), rename=names)
-    return list(map(ordered, *(map(attrgetter(name), calls) for name in names.values())))
+    call_struct = msgspec.defstruct("Call", list(names), rename=names)
+    values_by_field = [map(attrgetter(name), calls) for name in names.values()]
+    return list(map(call_struct, *values_by_field))

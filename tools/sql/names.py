@@ -29,12 +29,16 @@ class Names:
     """One namespace: the tables, the columns of a table, or the fields of a STRUCT."""
 
     needs: Needs
+    """What the user's SQL statement reads, and how it spells the names (statement.py)."""
     notes: list[str]
+    """The remarks for the user, to which this adds."""
     _holders: dict[bytes, tuple[str, str]] = field(factory=dict[bytes, tuple[str, str]], init=False)
     """How each name is spelled and what it stands for, by its folded form."""
 
     def fields(self, names: Sequence[str], owner: str) -> list[str]:
         """The names of a class's fields in SQL. Of `t` and `T`, the later one becomes `T_1`."""
+        # First let every field take its own name if it can, so that a field that is really called
+        # `T_1` does not lose that name to a renamed `T`.
         for name in names:
             self._take(name, f"{owner}.{name}")
         given: list[str] = []
@@ -45,8 +49,10 @@ class Names:
                 new = f"{name}_{number}"
             given.append(new)
             if new != name:
-                self._report(name, label, new, is_refused=True, is_shown=self.needs.columns is None)
+                reads_all_columns = self.needs.columns is None
+                self._report(name, label, new, is_refused=True, is_shown=reads_all_columns)
             elif name.lower() in CONSTANTS & self.needs.words and not self.needs.names(name):
+                # The statement has the word, but not as a name, so it reads the constant.
                 self.notes.append(f'{name} is a constant in SQL. For {label}, write "{name}".')
         return given
 
@@ -76,12 +82,15 @@ class Names:
         """Refuse the statement or add a note, if it may be misled because `name` has become `new`.
         `is_shown` says that the result has the new name even if the statement does not mention it.
         """
-        holder, meaning = self._holders[_folded(name)]
+        holder_spelling, meaning = self._holders[_folded(name)]
         explanation = f"In SQL, {name} means {meaning}. For {label}, write {new}."
+        # Find the ways in which the statement writes the contested name.
         spellings = {each for each in self.needs.spellings if _folded(each) == _folded(name)}
-        if holder != name:
+        # If the two names differ in case, the spelling shows which one the statement means.
+        if holder_spelling != name:
             if is_refused and name in spellings:
                 raise OperatorError(explanation)
-            spellings.discard(holder)
+            spellings.discard(holder_spelling)
+        # A statement that also writes the new name needs no note, since its author knows both.
         if (spellings or is_shown) and not self.needs.names(new):
             self.notes.append(explanation)

@@ -26,7 +26,11 @@ def mapped(
 ) -> str:
     """The expression `value` with its scalars converted; unchanged if none of them needs that.
 
-    With `json_keys`, a map's keys that are not scalars become the text of their JSON.
+    With `json_keys`, a map's keys that are not scalars become the text of their JSON. `depth` keeps
+    the parameters of nested lambdas apart.
+
+    `sources` has an expression that reads each part of the value, and `converted` has the same
+    expressions with their conversions. If those differ, the value is put together again from them.
     """
     parts, item = parts_of(kind), f"item_{depth}"
     if not parts:
@@ -40,9 +44,11 @@ def mapped(
         mapped(source, part, convert, depth + 1, json_keys=json_keys)
         for source, (_, part) in zip(sources, parts, strict=True)
     ]
-    if json_keys and kind.id == "map" and parts_of(parts[0][1]):
-        key = _with_strict_floats(sources[0], parts[0][1], convert, depth + 1)
-        converted[0] = f"to_json({key})::varchar"
+    if json_keys and kind.id == "map":
+        _, key_type = parts[0]
+        if parts_of(key_type):
+            key = _with_strict_floats(sources[0], key_type, convert, depth + 1)
+            converted[0] = f"to_json({key})::varchar"
     if converted == sources:
         return value
     if kind.id in ("list", "array"):

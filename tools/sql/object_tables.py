@@ -28,6 +28,9 @@ from .numbers import Array, pa
 from .statement import EVERYTHING
 
 Instance = tuple[Cells, Node]
+"""One object: the `Cells` of its actor, which turn values into the cells of rows, and the object's
+node in that actor's graph.
+"""
 
 
 @define(eq=False)
@@ -42,22 +45,27 @@ class ObjectTables:
         """Return the Arrow tables that the statement reads. With `is_listing`, there is no
         statement and the user wants a list of the tables, so return all that have rows.
         """
-        values, tables = Values(self.machine.app), dict[str, Any]()
+        values = Values(self.machine.app)
+        tables: dict[str, Any] = {}
         if not is_listing:
             self._instances = {cls: [] for cls in values.stored_classes()}
         for actor in self.machine.app.actor_types.values():
             if not actor.is_keyless and self._may_hold_needed(actor, is_listing):
                 self._walk(actor, values)
-        reads = (EVERYTHING if is_listing else self.converter.needs).table
+        needs = EVERYTHING if is_listing else self.converter.needs
+        # All classes get their names first, so that no table of items takes a class's name.
         named = [(self._table_name(cls, names), cls) for cls in self._instances]
         for name, cls in named:
             instances = self._instances[cls]
-            if reads(name):
+            if needs.table(name):
                 tables[name] = self._class_table(name, cls, instances)
             for attribute in _attributes(cls, instances):
                 table = names.spare(f"{name}_{attribute}", f"the items of {name}.{attribute}")
-                if reads(table) and (not is_listing or any(_containers(instances, attribute))):
-                    tables[table] = self._items_table(table, attribute, instances)
+                if not needs.table(table):
+                    continue
+                if is_listing and not any(_containers(instances, attribute)):
+                    continue
+                tables[table] = self._items_table(table, attribute, instances)
         return tables
 
     def _may_hold_needed(self, actor: ActorType, is_listing: bool) -> bool:
@@ -67,8 +75,10 @@ class ObjectTables:
         are all declared may have a million small actors, so it is walked only if the statement
         names a table that begins like one of the classes that it declares.
         """
-        if actor.graph_codec.is_always or is_listing:
-            return actor.graph_codec.is_always
+        if actor.graph_codec.is_always:
+            return True
+        if is_listing:
+            return False
         wanted = self.converter.needs.tables
         declared = [
             each.cls
@@ -86,6 +96,7 @@ class ObjectTables:
         )
 
     def _walk(self, actor: ActorType, values: Values) -> None:
+        """Add the objects in all actors of this type to `_instances`."""
         self._instances.setdefault(actor.cls, [])
         for key, instance in self.machine.state.actors[actor.id].items():
             graph = Graph(values, instance)
@@ -118,10 +129,12 @@ class ObjectTables:
     def _items_table(self, label: str, attribute: str, instances: list[Instance]) -> Any:
         holders, keys, rows = list[str](), list[str](), list[ItemRow]()
         for cells, node, container in _containers(instances, attribute):
-            own = [row for item in labeled(container.items) for row in cells.item_rows(*item)]
-            holders += [cells.id_of(node)] * len(own)
-            keys += [cells.key] * len(own)
-            rows += own
+            new_rows = [
+                row for key, item in labeled(container.items) for row in cells.item_rows(key, item)
+            ]
+            holders += [cells.id_of(node)] * len(new_rows)
+            keys += [cells.key] * len(new_rows)
+            rows += new_rows
         columns = {"_holder": strings(holders), "_key": strings(keys)}
         for at, name in enumerate(ItemRow._fields):
             columns[name] = self._column(name, [row[at] for row in rows], label)
@@ -149,6 +162,7 @@ def _attributes(cls: type, instances: list[Instance]) -> list[str]:
 
 
 def _containers(instances: list[Instance], attribute: str) -> Iterator[tuple[Cells, Node, Node]]:
+    """Yield each instance whose attribute holds a container, with that container's node."""
     for cells, node in instances:
         if container := cells.container_in(node, attribute):
             yield cells, node, container
