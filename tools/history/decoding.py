@@ -3,6 +3,10 @@
 With the app, a command has its message's name, its key and its fields. Without the app it has
 numbers, and bytes in hex. A body that cannot be decoded is shown in hex with the reason, never
 omitted.
+
+An entry of commands holds *slots*, each a command or the opening or closing of a session. A command
+may be a *system request*, one of leftfold's own messages. These all have the message id SYSTEM, and
+their version tells their class. Some of them wrap a command of the app, such as an imported one.
 """
 
 import sys
@@ -109,12 +113,13 @@ def _entry_line(entry: EntryHeader, body: memoryview) -> Line:
         "time_ns": entry.time_ns,
         "kind": NAMES.get(EntryKind(entry.kind), str(entry.kind)),
     }
-    if entry.kind == EntryKind.TIME and (batch := read_batch(bytes(body))):
-        line["job_steps"] = {str(id): steps for id, steps in batch}
-    if entry.kind == EntryKind.TIME and isinstance(
-        mark := time_bodies.decode(bytes(body)), Restored
-    ):
-        line |= {"restored_cluster": mark.cluster_id.hex(), "purpose": mark.purpose}
+    if entry.kind == EntryKind.TIME:
+        # Such an entry may say how many steps each job takes, or mark a restore from a backup.
+        if batch := read_batch(bytes(body)):
+            line["job_steps"] = {str(id): steps for id, steps in batch}
+        mark = time_bodies.decode(bytes(body))
+        if isinstance(mark, Restored):
+            line |= {"restored_cluster": mark.cluster_id.hex(), "purpose": mark.purpose}
     if entry.kind == EntryKind.SKIP:
         index, ordinal, _ = SKIP_BODY.unpack_from(body)
         line["skipped"] = f"{index}.{ordinal}"
@@ -145,7 +150,7 @@ def describe(
     is shown as converted to the current one."""
     raw: Line = {"message_id": message_id, "key": key.hex(), "body": body.hex()}
     inner = inner_command(message_id, version, body, {} if app is None else app.ids)
-    if inner and inner.message_id:
+    if inner and inner.message_id:  # A system request wraps a command, which is shown instead.
         line = describe(inner.message_id, inner.key, inner.body, app, inner.version)
         return line | _arrival(DECODERS[version or 0](body))
     if message_id == SYSTEM and version in DECODERS:
@@ -200,7 +205,9 @@ def corrected_values(request: Correct) -> Line:
 
 
 def _correction(request: Correct, app: App | None) -> Line:
-    actor, key = request.attribution.action.removeprefix("set "), request.key.hex()
+    """Describe a *correction*: an operator's change to an actor's fields, with `leftfold set`."""
+    actor = request.attribution.action.removeprefix("set ")
+    key = request.key.hex()
     if app is not None and request.type_id in app.actor_types:
         with suppress(ValueError):
             key = to_plain(app.decode_key(request.type_id, request.key), STATE)

@@ -150,7 +150,8 @@ def with_watch(
     load: LoadBuild | None,
     strict: bool = False,
 ) -> Replay:
-    """Return a machine that takes over the state of `machine`, with another watch."""
+    """Return a machine that takes over the state of `machine`, with another `watch`. `skips` has
+    the (index, ordinal) of each command that an operator has skipped, which it must not run."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
     watched = Replay(
         app,

@@ -60,7 +60,8 @@ def find_kept(replicas: list[Path], name: str) -> list[tuple[Path, KeptState]]:
             else "No state from before a release is kept here: use another member's, or a backup."
         )
         raise OperatorError(" ".join([problem, *peer_lines(peers)]))
-    if name == LAST and any(each and max(each) > indexes[0] for each in peers.values()):
+    # `peers` has, for each other member, the indexes of the releases whose states it keeps.
+    if name == LAST and any(theirs and max(theirs) > indexes[0] for theirs in peers.values()):
         problem = (
             "This replica has not kept the state from before the last release. Use another "
             f"member, or name {indexes[0]}, the newest state that it has."

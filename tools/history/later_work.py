@@ -4,8 +4,9 @@ This work is neither in a command's outputs nor in its actor. Without it, a comp
 would miss that one of them charges a card a different amount. The ids of timers and effects are
 left out, since they depend on the cluster version.
 
-The machine stores an effect as a timer whose message id is EFFECT, so "timer" often means both
-here.
+An *effect* is work for an outside worker, such as that charge. The machine stores an effect as a
+timer whose message id is EFFECT, so "timer" often means both here. A command cancels a timer by its
+id, an int, and an effect by its key, a str.
 """
 
 import marshal
@@ -63,11 +64,15 @@ class LaterWork(Witness):
         cancelled: dict[int, Timer | SetTimer] = {}
         for output in outputs:
             if isinstance(output, TIMERS):
-                if output.key in state.actors[output.actor_type]:
-                    is_effect = output.message_id == EFFECT
-                    started[decode_effect(output.body).key if is_effect else output.id] = output
+                if output.key not in state.actors[output.actor_type]:
+                    continue  # The timer's actor does not exist after the command.
+                if output.message_id == EFFECT:
+                    started[decode_effect(output.body).key] = output
+                else:
+                    started[output.id] = output
             elif isinstance(output, CancelTimer):
                 timer = started.get(output.id) or self._cancellable(output.id)
+                # A cancellation counts only for a timer of the actor that it names.
                 if timer and (timer.actor_type, timer.key) == (output.actor_type, output.key):
                     cancelled[timer.id] = timer
         # Only the net result of the command counts. A timer that is started and cancelled at once
@@ -85,11 +90,13 @@ class LaterWork(Witness):
         """Return the timer with this id or the effect with this key, if cancelling would change
         it."""
         timers = self.machine.state.timers
-        timer = timers.by_id.get(timers.effects.by_key.get(id, 0) if isinstance(id, str) else id)
+        timer_id = timers.effects.by_key.get(id, 0) if isinstance(id, str) else id
+        timer = timers.by_id.get(timer_id)
         if timer is None or timer.message_id != EFFECT:
             return timer
         effect = decode_effect(timer.body)
         is_over = effect.phase is Phase.FINISHED or effect.give_up_ns == CANCELLED_NS
+        # An effect can be cancelled only by its key, and not by the id of the timer that stores it.
         return timer if isinstance(id, str) and not is_over else None
 
     def raw(self) -> bytes:
@@ -123,11 +130,12 @@ class LaterWork(Witness):
 
     def _describe(self, timer: Timer | SetTimer, is_cancelled: bool) -> Line:
         app, now_ns = self.machine.app, self.machine.state.time_ns
-        kind, id, body, version = "timer", timer.message_id, timer.body, None
+        kind, message_id, body, version = "timer", timer.message_id, timer.body, None
         when: Line = {"after_s": (timer.deadline_ns - now_ns) / NS_PER_S}
-        if id == EFFECT:
+        if message_id == EFFECT:
             effect = decode_effect(body)
-            kind, id, body, version = "effect", effect.message_id, effect.body, effect.version
+            kind = "effect"
+            message_id, body, version = effect.message_id, effect.body, effect.version
             within_s = (effect.give_up_ns - now_ns) / NS_PER_S
             when = {} if effect.give_up_ns == NEVER_NS else {"within_s": within_s}
             if is_named_key(effect.key):
@@ -136,28 +144,28 @@ class LaterWork(Witness):
             cron = f"{schedule.cron} in {schedule.zone}"
             when["repeats"] = cron if schedule.cron else f"{schedule.every_ns / NS_PER_S:.9g} s"
             when["catch_up"] = schedule.catch_up
-        cls, actor = app.messages[id], app.actor_types[timer.actor_type]
+        cls, actor = app.messages[message_id], app.actor_types[timer.actor_type]
         if self.renamed is not None and self.renamed.ids:
-            cls = self.renamed.messages.get(id, cls)
+            cls = self.renamed.messages.get(message_id, cls)
             actor = self.renamed.actor_types.get(timer.actor_type, actor)
         line: Line = {
             kind: cls.__name__,
             "actor": actor_name(actor),
             "key": to_plain(app.decode_key(timer.actor_type, timer.key), STATE),
         }
-        line |= {"fields": renamed_output(app, id, body, version, self.renamed)} | when
+        line |= {"fields": renamed_output(app, message_id, body, version, self.renamed)} | when
         return line | {"cancelled": True} if is_cancelled else line
 
 
 def _essence(timer: Timer | SetTimer, is_cancelled: bool) -> tuple[Any, ...]:
     """Return what a comparison needs of a timer. It has ids in place of names, since a build may
     rename classes."""
-    what: tuple[object, ...] = timer.message_id, timer.body, timer.deadline_ns
+    details: tuple[object, ...] = timer.message_id, timer.body, timer.deadline_ns
     if timer.message_id == EFFECT:
         effect = decode_effect(timer.body)
-        what = effect.message_id, effect.body, effect.give_up_ns
+        details = effect.message_id, effect.body, effect.give_up_ns
         if is_named_key(effect.key):  # Under another key, a payment may be made a second time.
-            what += (effect.key,)
+            details += (effect.key,)
     elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
-        what += schedule.every_ns, schedule.cron, schedule.zone, schedule.catch_up
-    return timer.actor_type, timer.key, is_cancelled, what
+        details += schedule.every_ns, schedule.cron, schedule.zone, schedule.catch_up
+    return timer.actor_type, timer.key, is_cancelled, details

@@ -11,6 +11,10 @@ leader overwrote are not shown.
 A replica may also keep older segments and snapshots outside of its journal (older_files.py). They
 are added only back to the entry or time that the caller asks for, its *reach*: reading them takes
 time, and replaying them needs the libraries of old builds.
+
+`open_history` opens the files, and scans each segment once to find where each entry is. The
+`History` that it returns then reads entries on demand. In a record, each entry is a *slot*: a
+header with its length and type, and then its content.
 """
 
 import resource
@@ -129,7 +133,9 @@ class History:
         if self.is_whole or not history_directory(self.directory).exists():
             return max(1, earliest)
         starts = list_history(self.directory, self.identity).starts
-        return max(1, min(earliest, starts[0].index) if starts else earliest)
+        if starts:  # These are the points in the older files from which a replay can begin.
+            earliest = min(earliest, starts[0].index)
+        return max(1, earliest)
 
     @property
     def skips(self) -> list[tuple[int, int]]:
@@ -226,19 +232,22 @@ def open_history(directory: Path, *reach: int | datetime | None) -> History:
     """Read the log of a replica, running or not. `reach` names entries or times that are to be
     replayed, and may be older than the journal. Raises OperatorError if there is no log."""
     identity = load_identity(directory)
-    # Read first, so that the log has the entry that it names.
+    # The order matters if the replica is running. `acknowledged` names an entry, which the log has
+    # only if it is read afterwards. And the replica removes the log before a new snapshot, so the
+    # snapshots are opened before the segments.
     acknowledged = Acknowledged.read(directory)
-    snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
+    snapshots = open_snapshots(directory)
     segments = open_segments(directory / "journal")
-    older = open_older(directory, identity, [each for each in reach if each is not None])
+    older = open_older(directory, identity, [moment for moment in reach if moment is not None])
     history = _read_with_older(directory, identity, older.segments, segments)
     history.reach, history.is_whole = older.reach, older.is_whole
     snapshots = dict(sorted((older.snapshots | snapshots).items()))
     history.acknowledged = acknowledged
-    if kept := read_kept(directory):
+    if kept := read_kept(directory):  # The directory is a state kept from before a release.
         if history.last < kept.release.index:
             raise OperatorError(f"The log in {directory} is incomplete: use another member's copy.")
         history.end = kept.release.index - 1
+    # A snapshot is of use only if the log has the entry after it.
     history.snapshots = {
         index: file for index, file in snapshots.items() if history.first - 1 <= index
     }
@@ -248,8 +257,9 @@ def open_history(directory: Path, *reach: int | datetime | None) -> History:
 def _read_with_older(
     directory: Path, identity: Identity, older: dict[int, OpenFile], own: dict[int, OpenFile]
 ) -> History:
-    """Read the log along with its older segments. If one of those is damaged, the log begins after
-    it."""
+    """Read the journal's `own` segments along with the `older` ones, each given by id. If an older
+    segment is damaged, the log begins after it."""
+    # A segment that the replica has just moved out of its journal may have been opened twice.
     older = {id: file for id, file in older.items() if id < min(own, default=0)}
     is_damaged = False
     while True:
@@ -281,8 +291,9 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
             file.path, block, segment_id, identity.cluster_id, identity.replica_id
         )
         if header.restarts_log:  # The log was discarded when a snapshot was received.
-            for before in [earlier for earlier in headers if earlier < segment_id]:
-                del headers[before]
+            discarded = [id for id in headers if id < segment_id]
+            for id in discarded:
+                del headers[id]
     history.segments = {segment_id: segments[segment_id] for segment_id in headers}
     if headers:
         oldest = headers[min(headers)]
@@ -325,21 +336,21 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
     file = history.segments[header.segment_id]
     # The end of the records that are indexed so far, which a repeated scan must not add again. The
     # first block is the segment's header.
-    indexed = BLOCK_BYTES
+    indexed_end = BLOCK_BYTES
     for attempt in range(SCANS_MAX):
         # The file is read, and not mapped into memory. The replica truncates a full segment, and an
         # access to a mapping beyond the new end would kill this process.
         content = _read_last_segment(file) if sealed is None else memoryview(file.read())
         scan = Scan(content, header.seed, sealed)
         for record in scan:
-            if record.offset >= indexed and record.body:
+            if record.offset >= indexed_end and record.body:
                 history.add_record(record.body, header.segment_id, record.offset)
-                indexed = record.end
+                indexed_end = record.end
         if scan.verdict != CORRUPT:
             break
         if attempt + 1 == SCANS_MAX:
             raise CorruptJournal(file.path, scan.bad_offset, scan.reason)
-    history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed)
+    history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed_end)
 
 
 def _read_last_segment(file: OpenFile) -> memoryview:

@@ -2,6 +2,9 @@
 
 Only the new records are read, so a call costs next to nothing while the replica is idle. Afterwards
 `History.committed` says how far the entries are final. Later ones may still be overwritten.
+
+The log is a sequence of files called *segments*, and a *record* in a segment is one batch of
+entries (log_reader.py).
 """
 
 import os
@@ -32,7 +35,7 @@ def read_on(history: History) -> None:
     """Add the records that the replica has written since the last read. Raises LogReplaced."""
     if load_identity(history.directory) != history.identity:
         raise LogReplaced("the directory holds another replica now")
-    # Read first, so that the log has the entry that it names.
+    # `acknowledged` names an entry, which the log is sure to have only if it is read afterwards.
     acknowledged = Acknowledged.read(history.directory)
     # A segment is complete once it has a successor, so list them before reading it.
     listed = dict(list_segments(history.directory / "journal"))
@@ -46,7 +49,8 @@ def read_on(history: History) -> None:
                 _read_records(history, segment_id)
     except FileNotFoundError:
         raise LogReplaced(TRIMMED) from None
-    if newest and max(listed, default=0) <= newest and _is_removed(history.segments[newest]):
+    has_successor = max(listed, default=0) > newest
+    if newest and not has_successor and _is_removed(history.segments[newest]):
         raise LogReplaced("the replica has replaced the end of its log")
     history.acknowledged = acknowledged
 
@@ -79,6 +83,7 @@ def _add_segment(history: History, segment_id: int, file: OpenFile) -> None:
         raise LogReplaced("the replica has received a snapshot")
     if previous is None:
         raise LogReplaced(TRIMMED)
+    # `sealed` is where the previous segment's records end, which must be where our reading ended.
     if header.sealed != previous.end:
         raise LogReplaced("the replica has rewritten its last batch after a crash")
     history.segments[segment_id], history.headers[segment_id] = file, header

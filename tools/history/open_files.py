@@ -42,7 +42,7 @@ class OpenFile:
         """Read up to `size` bytes from `offset`, or by default the rest of the file. Raises
         OperatorError."""
         try:
-            wanted = (self.size if size is None else size + offset) - offset
+            wanted = self.size - offset if size is None else size
             chunks: list[bytes] = []
             while wanted > 0:
                 chunk = os.pread(self.descriptor, wanted, offset)

@@ -30,6 +30,7 @@ from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line, actor_name, plain_output
 
 ANSWERED = (SlotType.OPEN, SlotType.COMMAND, SlotType.CLOSE)
+"""The slots of an entry that get a reply: commands, and the opening and closing of sessions."""
 
 
 def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int, list[memoryview]]:
@@ -43,7 +44,8 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
         grouped: dict[int, list[memoryview]] = {}
         for _, _, slot in slots_of(memoryview(egress)):
             # Such an entry has no replies. Each event carries its ordinal in its header.
-            grouped.setdefault(EVENT.unpack_from(slot)[4], []).append(slot)
+            _, _, _, _, ordinal, *_ = EVENT.unpack_from(slot)
+            grouped.setdefault(ordinal, []).append(slot)
         return grouped
     answered = [at for at, (kind, _, _) in enumerate(slots_of(body)) if kind in ANSWERED]
     ordinals = iter(answered)
@@ -101,20 +103,21 @@ def answer(
     `tag` is the id of the reply's class, or 0 if there is no reply value."""
     if status != Status.OK:
         line = {"status": status.name, "reason": reason_in(content)}
-        return line | {"rejection": typed} if (typed := describe_rejection(content)) else line
+        rejection = describe_rejection(content)  # The name and fields of a subclass of `Rejected`.
+        return line | {"rejection": rejection} if rejection else line
     if tag == 0:
         return {"status": "OK"}
     fields = renamed_output(app, tag, content, version, renamed)
-    if is_boxed(app.messages[tag]):
+    if is_boxed(app.messages[tag]):  # The class only wraps a returned value, such as an int.
         return {"status": "OK", "value": fields}
     name = app.messages[tag].__name__
     return {"status": "OK", "reply": name, "fields": fields}
 
 
 def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
-    (_, _, number), _, actor_type, encoded_key, tag, version, body, audience = parse_event(
-        bytes(slot)
-    )
+    """Describe an event. A private event has an *audience*, the callers who may see it."""
+    position, _, actor_type, encoded_key, tag, version, body, audience = parse_event(bytes(slot))
+    _, _, number = position
     if tag == POST:
         post = decode_post(body)
         head = {"event": "Post", "number": number, "actor": "leftfold", "key": ""}
@@ -167,6 +170,8 @@ def renamed_output(app: App, id: int, body: bytes, version: int | None, renamed:
     renamer = renamer_for(renamed.messages[id])
     if renamer is None:
         return plain
+    # The later build has only renamed fields if it reads the message as just what `renamer` makes
+    # of the earlier build's reading.
     later = plain_output(renamed, id, body, version)
     with suppress(msgspec.ValidationError):  # The later build may give two fields one name.
         if is_boxed(renamed.messages[id]):

@@ -30,6 +30,7 @@ TIME_PER_EXAMINED_MAX_S = 0.0005
 """Examining an actor takes microseconds. If a call takes longer than this for each actor that a
 scan has examined, the scan is not the cause."""
 LIBRARY = re.compile(rf"{re.escape(OWN_FOLDER)}(?!examples)")
+"""The files of leftfold's `actors` package. The example apps there count as apps."""
 MACHINERY = re.compile(
     rf"{re.escape(OWN_FOLDER)}machine|{re.escape(str(Path(__file__).parent))}"
     r"|.*_lsprof|.*_native\.(CommandLoop|Transaction)"
@@ -106,11 +107,14 @@ class CommandProfile:
         if is_on != self._is_on:
             self._is_on = is_on
             SCANS.report_to(self._note_scan if is_on else None)
-            (self._profiler.enable if is_on else self._profiler.disable)()
+            if is_on:
+                self._profiler.enable()
+            else:
+                self._profiler.disable()
 
     def _note_scan(self, actor: str, examined: int, advice: str) -> None:
-        place = _line_of_the_app()
-        scan = self._scans.setdefault((actor, place), Scan(actor, place, advice))
+        location = _line_of_the_app()
+        scan = self._scans.setdefault((actor, location), Scan(actor, location, advice))
         scan.lookups += 1
         scan.examined += examined
 

@@ -28,14 +28,18 @@ def leave_out_refused(builds: Builds, history: History, first: int, last: int) -
     `last`."""
     if not builds.activations:
         return
-    start, stored = newest_stored(history, first)
-    snapshot = None if stored is None else (start, stored)
-    earlier = [each for each in builds.activations if snapshot and each[0] < start]
+    # An *activation* is (index of the entry, build). Those since the newest snapshot up to `first`
+    # are worked out again, beginning with the build that the snapshot has.
+    snapshot_index, stored = newest_stored(history, first)
+    snapshot = None if stored is None else (snapshot_index, stored)
+    earlier: list[tuple[int, BuildRecord]] = []
+    if snapshot:
+        earlier = [(index, build) for index, build in builds.activations if index < snapshot_index]
     named = named_builds(history, (), snapshot)
     unchanged = _unchanged_entries(named, history, last)
     builds.is_guessed = unchanged is None
     if unchanged:
-        named = named_builds(history, unchanged, snapshot)
+        named = named_builds(history, unchanged, snapshot)  # Again, ignoring those entries.
     builds.activations = earlier + named
 
 
@@ -66,11 +70,15 @@ def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History)
     """Return the first entry that changes the code, and that no snapshot shows to have taken
     effect. Entries that are too old to be replayed are passed over."""
     # A snapshot confirms a change if it was taken between that change and the next one.
-    ends = [*(index for index, _ in changes[2:]), history.last + 1]
-    for (_, before), (index, record), end in zip(changes, changes[1:], ends, strict=False):
-        stored = (stored_build(history, at) for at in history.snapshots if index <= at < end)
+    for at in range(1, len(changes)):
+        _, previous = changes[at - 1]
+        index, record = changes[at]
+        next_index = changes[at + 1][0] if at + 1 < len(changes) else history.last + 1
         can_replay = history.earliest is not None and history.earliest < index
-        if record.names != before.names and can_replay and record not in stored:
+        if record.names == previous.names or not can_replay:
+            continue
+        snapshots = (taken_at for taken_at in history.snapshots if index <= taken_at < next_index)
+        if record not in (stored_build(history, taken_at) for taken_at in snapshots):
             return index
     return None
 
@@ -90,7 +98,11 @@ def was_applied(history: History, index: int) -> bool:
     covers it."""
     if max(history.snapshots, default=0) >= index:
         return True
-    return history.acknowledged.reaches(index) or any(
-        (distance := read_outputs_note(entry.note)[0]) and entry.index - distance >= index
-        for entry, _ in history.entries(index + 1, history.last)
-    )
+    if history.acknowledged.reaches(index):
+        return True
+    for entry, _ in history.entries(index + 1, history.last):
+        # An entry's header may note the digest of the outputs up to `distance` entries before it.
+        distance, _ = read_outputs_note(entry.note)
+        if distance and entry.index - distance >= index:
+            return True
+    return False

@@ -18,6 +18,9 @@ from ...runtime.replica.identity import Identity
 from .checked_replay import Replay
 from .open_files import OpenFile
 
+INDEX_OFFSET = 48
+"""Where a snapshot's header has its index. An error about a corrupt file names such an offset."""
+
 
 def snapshot_content(file: OpenFile, identity: Identity, index: int) -> Iterator[bytes]:
     """Yield the content of an open snapshot, and check it. Raises OperatorError with the file's
@@ -26,7 +29,8 @@ def snapshot_content(file: OpenFile, identity: Identity, index: int) -> Iterator
         header = read_header(file.stable_path)
         header.refuse_foreign(file.path, identity)
         if header.index != index:
-            raise CorruptSnapshot(file.path, 48, f"it is the snapshot of index {header.index}")
+            reason = f"it is the snapshot of index {header.index}"
+            raise CorruptSnapshot(file.path, INDEX_OFFSET, reason)
         yield from contents(file.stable_path)
     except CorruptSnapshot as error:
         raise CorruptSnapshot(file.path, error.offset, error.why) from None
@@ -77,8 +81,9 @@ def _restore(
     except ActorsError as refused:
         raise OperatorError(f"{file.path} does not fit the app: {refused}.") from None
     if machine.state.index != index:
-        raise CorruptSnapshot(file.path, 48, f"its content is of index {machine.state.index}")
+        reason = f"its content is of index {machine.state.index}"
+        raise CorruptSnapshot(file.path, INDEX_OFFSET, reason)
     header = read_header(file.stable_path)
-    if not header.membership:
+    if not header.membership:  # A replica without peers has written the snapshot.
         machine.note_sole_writer(header.build.encode())
     return machine

@@ -15,8 +15,9 @@ There are thus two sources, which the two sections of `Steps` handle:
 2. Afterwards, `_commands` walks the entry's slots and their replies. For a *system request*, one of
    leftfold's own messages, `_unwrapped` returns the app's step that ran inside it, if any.
 
-A *post* is a command that one cluster sends to another. It is *returned* if it could not be carried
-out there.
+A *slot* is one encoded command, event or reply. A *route* says which method of which actor type
+takes a message. A *post* is a command that one cluster sends to another. It is *returned* if it
+could not be carried out there.
 """
 
 from collections.abc import Iterator, Sequence
@@ -195,10 +196,12 @@ class Steps(Witness):
         egress: bytes | bytearray,
         columns: Commands | None,
     ) -> Iterator[Step]:
+        """Yield an entry's steps, and then forget what the machine has reported about it."""
         if entry.kind == EntryKind.COMMANDS:
             yield from self._commands(entry, bytes(body), bytes(egress), columns)
         else:
             yield from self._seen.values()
+            # No slot tells that a session has expired, so its caller would stay here forever.
             if len(self._callers) > len(self.machine.state.sessions) + CALLERS_SLACK:
                 self._read_callers()
         self._seen.clear()
@@ -274,13 +277,15 @@ class Steps(Witness):
         else:
             body = encoded_text(reason, limits.reason_bytes_max)
         text = reason_in(body)
-        step = self._seen.get(position[1])
-        if step is None:
-            self._refusals.setdefault(position[1], (status.name, text))
+        _, ordinal = position
+        step = self._seen.get(ordinal)
+        if step is None:  # No handler has run at this position.
+            self._refusals.setdefault(ordinal, (status.name, text))
         elif step.status == OK:
             step.status, step.reason, step.rejection = status.name, text, describe_rejection(body)
 
     def _see(self, position: Position, step: Step) -> Step:
+        """Store a step that the machine has reported, under its ordinal."""
         step.ordinal = position[1]
         self._seen[step.ordinal] = step
         return step
@@ -301,28 +306,31 @@ class Steps(Witness):
         read_command, command_bytes = COMMAND.unpack_from, COMMAND.size
         read_reply, reply_bytes = REPLY.unpack_from, REPLY.size
         command_type, reply_type, ok = int(SlotType.COMMAND), int(SlotType.REPLY), int(Status.OK)
-        # `following` is the next ordinal, and `at` and `reply_at` are offsets into `body` and
-        # `egress`. Each slot is padded to a multiple of 8 bytes, and has its type in byte 4.
-        index, client, following, at, reply_at = entry.index, Via.CLIENT, 0, 0, 0
+        index, client = entry.index, Via.CLIENT
+        # `at` and `reply_at` are offsets into `body` and `egress`. A slot has its type in byte 4,
+        # and is padded to a multiple of 8 bytes: `(length + 7) & ~7` rounds up to that.
+        next_ordinal = at = reply_at = 0
         while at < len(body):
             if columns is not None:
-                following, at, reply_at = _native.take_commands(
-                    columns, callers, index, entry.time_ns, body, egress, following, at, reply_at
+                next_ordinal, at, reply_at = _native.take_commands(
+                    columns, callers, index, entry.time_ns, body, egress, next_ordinal, at, reply_at
                 )
                 if at >= len(body):
                     return
             length, kind, id, session, request, _, key_bytes, version = read_command(body, at)
             content = body[at + command_bytes : at + length]
-            ordinal, following, at = following, following + 1, at + (length + 7 & ~7)
+            at += (length + 7) & ~7
+            ordinal = next_ordinal
+            next_ordinal += 1
             if kind != command_type and kind not in ANSWERED:
                 continue
             while egress[reply_at + 4] != reply_type:  # A command's events come before its reply.
-                reply_at += HEADER.unpack_from(egress, reply_at)[0] + 7 & ~7
-            length, _, reply_id, _, _, first_index, first, status, reply_version = read_reply(
-                egress, reply_at
+                reply_at += (HEADER.unpack_from(egress, reply_at)[0] + 7) & ~7
+            length, _, reply_id, _, _, first_index, first_ordinal, status, reply_version = (
+                read_reply(egress, reply_at)
             )
             answer = reply_id, egress[reply_at + reply_bytes : reply_at + length], reply_version
-            reply_at += length + 7 & ~7
+            reply_at += (length + 7) & ~7
             # The slot opens or closes a session. That is no step, but it tells who the caller is.
             if kind != command_type:
                 if kind == SlotType.CLOSE:
@@ -334,16 +342,16 @@ class Steps(Witness):
             name = "" if route is None else route.message.__name__
             step = Step(client, route, name, id, version, content[:key_bytes], content[key_bytes:])
             # A reply carries the position at which its request first ran.
-            is_first = first == ordinal and first_index == index
-            if is_first and status == ok:
+            has_run_here = first_ordinal == ordinal and first_index == index
+            if has_run_here and status == ok:
                 step.reply = answer
             elif status == Status.ANSWER_FORGOTTEN:
                 step.status, step.reason = DUPLICATE, "a retry of a command that was answered"
-            elif is_first:
+            elif has_run_here:
                 self._conclude(step, (index, ordinal), status, answer)
             else:
                 step.status = DUPLICATE
-                step.reason = f"a retry, answered with the reply of {first_index}.{first}"
+                step.reason = f"a retry, answered with the reply of {first_index}.{first_ordinal}"
             if id == SYSTEM:
                 step = self._unwrapped(step, ordinal, callers.get(session))
             else:
@@ -366,8 +374,16 @@ class Steps(Witness):
     def _unwrapped(self, outer: Step, ordinal: int, caller: str | None) -> Step:
         """Return the app's step within a system request, or else the request itself as a step.
         `outer` is the step of the request, whose `version` tells the request's class.
+
+        These requests hold a step of the app:
+
+        - `Correct` is an operator's change to an actor's fields.
+        - `AskAs` and `CallAsOperator` wrap a command that is sent in someone's name.
+        - `RunOnce` wraps a command that has an idempotency key.
+        - The remaining WRAPPERS hold an importer's message, or retry one that has failed.
         """
-        cls, request = REQUESTS.get(outer.version), None
+        cls = REQUESTS.get(outer.version)
+        request = None
         if cls is Denied:  # The gateway has replaced the command, so the log does not name it.
             return Step(Via.CLIENT, status=outer.status, reason=outer.reason, caller=caller)
         if cls in WRAPPERS or cls is Correct:
@@ -407,11 +423,9 @@ class Steps(Witness):
         actor = self.machine.app.actor_types.get(request.type_id)
         step = Step(Via.OPERATOR, actor and correction_route(actor), CORRECTION, key=request.key)
         step.body, step.result = encode(corrected_values(request)), who_and_why(request.attribution)
-        step.status, step.reason, step.reply = (
-            outer.status,
-            outer.reason,
-            outer.reply and (0, b"", 0),
-        )
+        step.status, step.reason = outer.status, outer.reason
+        if outer.reply is not None:
+            step.reply = 0, b"", 0  # A correction that succeeds has no reply value.
         return step
 
     def _not_run(self, request: RunOnce, outer: Step) -> Step:
@@ -422,7 +436,8 @@ class Steps(Witness):
             step.status, step.reason = outer.status, outer.reason
             return step
         outcome = msgspec.msgpack.decode(outer.reply[1], type=Outcome)
-        # This status is never stored, so it is no repeat.
+        # The reply is either a refusal, or the one that is stored for the key. UNKNOWN_MESSAGE is
+        # never stored, so it is a refusal, as are the KEY_REFUSALS.
         if outcome.status == Status.UNKNOWN_MESSAGE:
             step.status, step.reason = STATUSES[outcome.status], outcome.body.decode()
         else:
@@ -443,7 +458,7 @@ class Steps(Witness):
         step = Step(Via.IMPORT)
         if command is not None:
             step = _command(app, Via.IMPORT, by_id(command, self.machine.state.ids))
-        if post is not None and post.failure is not None:
+        if post is not None and post.failure is not None:  # The post is a returned one.
             if refusal is None:
                 return None
             step.via, step.key = Via.RETURNED_POST, post.sender_key
@@ -459,10 +474,13 @@ class Steps(Witness):
 
 
 def _command(app: App, via: Via, command: EncodedCommand) -> Step:
+    """Return the step of a command that was not in a slot of its own, without its outcome yet."""
     route, name, body = app.commands.get(command.message_id), "", command.body
     if route is not None:
         name = route.message.__name__
-    elif not command.message_id:  # The command came by a name that this log does not know.
+    elif not command.message_id:
+        # The command came by a name for which this log has no id. Its body then begins with that
+        # name, which ends in a NUL.
         encoded, _, body = body.partition(b"\0")
         name = encoded.decode(errors="replace")
     return Step(via, route, name, command.message_id, command.version, command.key, body)

@@ -13,6 +13,8 @@ does not look like its kind stays as it is, so that the later check of its type 
 A column of numbers may have one currency, or a percent sign in every cell. A column with a refused
 cell is left out from there on. The rest of the file is still read, so that one error can name all
 unreadable columns.
+
+A column is identified by its position in the row, which is called `at` throughout.
 """
 
 import re
@@ -133,9 +135,10 @@ class ColumnReader:
         width = len(self.table.names)
         unnamed = [at for at, name in enumerate(self.table.names) if not name]
         for batch in self._row_batches():
+            # `zip(*...)` transposes: (line, cells) to two sequences, and below rows to columns.
             lines, rows = cast(tuple[list[int], list[Cells]], zip(*batch, strict=True))
             if {*map(len, rows)} != {width}:
-                rows = [self.table.fitted(*row) for row in batch]
+                rows = [self.table.fitted(line, cells) for line, cells in batch]
             columns: list[Sequence[str | None]] = [*zip(*rows, strict=True)]
             for at in unnamed:
                 for line, cell in zip(lines, columns[at], strict=True):
@@ -149,7 +152,7 @@ class ColumnReader:
                 if at not in changing and self.kinds[at] in NUMBERS:
                     self._note_plain_numbers(at, columns[at])
             for at in changing:
-                self._learn(self.kinds[at], columns[at])
+                self._learn_notation(self.kinds[at], columns[at])
             for at in changing:
                 columns[at] = self._rewritten(at, lines, columns[at])
             yield Batch(lines, rows, {at: columns[at] for at in self._readable()})
@@ -173,13 +176,13 @@ class ColumnReader:
         once another row follows, so that the last row is known to be the last.
         """
         batch: list[Row] = []
-        start = 0
+        characters_before = 0
         for row in self.table.rows():
-            if len(batch) == BATCH_ROWS or (
-                batch and self.table.characters_read > start + LINE_MAX
-            ):
+            # A batch is limited in characters too, so that long rows do not fill the memory.
+            is_large = self.table.characters_read > characters_before + LINE_MAX
+            if len(batch) == BATCH_ROWS or (batch and is_large):
                 yield batch
-                batch, start = [], self.table.characters_read
+                batch, characters_before = [], self.table.characters_read
             batch.append(row)
         if batch and self._are_totals(*batch[-1]):
             batch.pop()
@@ -193,7 +196,8 @@ class ColumnReader:
         if self.options.last_row is not None:
             return self.options.last_row == "totals"
         keys = () if self.key_at is None else cells[self.key_at : self.key_at + 1]
-        for cell in (next(filter(None, cells)), *filter(None, keys)):
+        first_filled = next(filter(None, cells))
+        for cell in (first_filled, *filter(None, keys)):
             if TOTALS.match(notation.clean(cell)):
                 remedy = "pass --last-row totals to leave it out, or else --last-row data"
                 raise self.table.error(line, f"{quoted(cell)} may begin a row of totals: {remedy}")
@@ -201,7 +205,8 @@ class ColumnReader:
 
     def _is_plain(self, at: int, cells: Sequence[str | None]) -> bool:
         """Return whether these cells of a column are certain to need no rewriting."""
-        kind, text = self.kinds[at], "\n".join([*filter(None, cells), ""])
+        kind = self.kinds[at]
+        text = "\n".join([*filter(None, cells), ""])  # Each filled cell, followed by a newline.
         if kind is CellKind.TEXT:
             # Text only matters if it may be a ROUNDED number, or an escaped formula.
             return "E+" not in text and "'" not in text
@@ -217,10 +222,12 @@ class ColumnReader:
         """Remember a number without a unit, which a later percentage would contradict."""
         if at in self._bare_numbers:
             return
-        if first := next((cell for cell in cells if cell and cell.strip("-0.")), None):
-            self._bare_numbers[at] = first
+        for cell in cells:
+            if cell and cell.strip("-0."):  # Zero is the same with and without a percent sign.
+                self._bare_numbers[at] = cell
+                return
 
-    def _learn(self, kind: CellKind, cells: Sequence[str | None]) -> None:
+    def _learn_notation(self, kind: CellKind, cells: Sequence[str | None]) -> None:
         """Take the file's decimal sign or date order from these cells, if it is not known yet."""
         if kind in NUMBERS and self._sign is None:
             self._sign = _first_shown(_decimal_sign, cells)
@@ -258,9 +265,12 @@ class ColumnReader:
         return unescape_formula(cell)
 
     def _number(self, at: int, cell: str) -> str:
+        """Rewrite a number as Python writes it, without its unit. Raises CellError."""
         kind, amount = self.kinds[at], notation.amount_in(cell)
-        if amount is None or (at == self.key_at and amount.number != notation.clean(cell)):
+        if amount is None:
             return cell
+        if at == self.key_at and amount.number != notation.clean(cell):
+            return cell  # A key such as `(5)` or `$5` must not be taken for -5 or 5.
         is_fraction = kind is CellKind.NUMBER and "." in cell
         if self._sign is None and is_fraction and self.table.separator == ",":
             # A locale that groups thousands with points would not separate cells with commas.
@@ -275,17 +285,22 @@ class ColumnReader:
                 f"the column has percentages, but {quoted(self._bare_numbers[at])} has no percent "
                 "sign: write one in every cell, or in none"
             )
-        if kind is CellKind.INTEGER and (value := Decimal(plain)) == value.to_integral_value():
-            return f"{value.to_integral_value():f}"
+        if kind is CellKind.INTEGER:
+            value = Decimal(plain)
+            whole = value.to_integral_value()
+            if value == whole:  # As for 12.00 or 1E3.
+                return f"{whole:f}"
         return plain
 
     def _without_unit(self, at: int, cell: str, plain: str, unit: str) -> str:
         """Check that a cell's unit suits its column, and return the value to import. `plain` is the
         cell's number without the unit.
         """
-        first = self._units.setdefault(at, unit)
-        if unit != first:
-            raise CellError(f"{quoted(cell)} is not in {first}, as earlier rows are: convert it")
+        column_unit = self._units.setdefault(at, unit)
+        if unit != column_unit:
+            raise CellError(
+                f"{quoted(cell)} is not in {column_unit}, as earlier rows are: convert it"
+            )
         if unit != "%":
             if self.kinds[at] is CellKind.INTEGER and Decimal(plain):
                 raise CellError(
@@ -301,6 +316,7 @@ class ColumnReader:
         return notation.as_fraction(plain) if self.options.percent == "fraction" else plain
 
     def _moment(self, kind: CellKind, cell: str) -> str:
+        """Rewrite a date, with its time of day if it has one, in ISO 8601. Raises CellError."""
         day_text, clock = notation.split_date(cell)
         if not day_text:
             return cell
@@ -331,4 +347,8 @@ def _decimal_sign(cell: str) -> DecimalSign | None:
 
 
 def _first_shown(shown_by: Callable[[str], T | None], cells: Sequence[str | None]) -> T | None:
-    return next((shown for cell in cells if cell and (shown := shown_by(cell))), None)
+    """Return the notation of the first cell in which `shown_by` recognizes one, or None."""
+    for cell in cells:
+        if cell and (shown := shown_by(cell)):
+            return shown
+    return None

@@ -64,8 +64,11 @@ class Table:
                 cells: Cells = [*text.split(separator)]
                 if "" in cells:
                     cells = [cell or None for cell in cells]
-            # Leave out empty rows, and repetitions of the header.
-            if any(cells) and (cells[0] != names[0] or cells[:width] != names):
+            if not any(cells):
+                continue
+            # Comparing the first cell spares most rows the slice.
+            repeats_header = cells[0] == names[0] and cells[:width] == names
+            if not repeats_header:
                 yield number, cells
 
     def fitted(self, number: int, cells: Cells) -> Cells:
@@ -118,23 +121,27 @@ def find_table(
     else the line with the most. Of two equal candidates, the one with more cells wins.
     """
     numbered: NumberedLines = enumerate(lines, 1)
-    start: list[tuple[int, str]] = []
-    # The best candidate so far: its rank, its line's number, its separator and its names.
-    best: tuple[tuple[int, int], int, str, list[str]] | None = None
+    lines_read: list[tuple[int, str]] = []
+    # The best candidate so far: its line's number, its separator and its names. A candidate's rank
+    # is (wanted names, all names).
+    best: tuple[int, str, list[str]] | None = None
+    best_rank = (0, 0)
     for number, line in numbered:
-        start.append((number, line))
+        lines_read.append((number, line))
         for separator in separators:
             names = _names(line, separator)
             rank = min(count_wanted(names), enough), len(names)
-            if names and (best is None or rank > best[0]):
-                best = rank, number, separator, names
-        if number >= TITLE_LINES_MAX or (best and best[0][0] == enough):
+            if names and (best is None or rank > best_rank):
+                best, best_rank = (number, separator, names), rank
+        most_wanted, _ = best_rank
+        if number >= TITLE_LINES_MAX or (best and most_wanted == enough):
             break
     if best is None:
         return None
-    _, number, separator, names = best
-    title = sum(1 for _, line in start[: number - 1] if re.search(r"\w", line))
-    return Table(file, separator, names, number, title, chain(start[number:], numbered))
+    header_line, separator, names = best
+    above, below = lines_read[: header_line - 1], lines_read[header_line:]
+    title_lines = sum(1 for _, line in above if re.search(r"\w", line))
+    return Table(file, separator, names, header_line, title_lines, chain(below, numbered))
 
 
 def csv_line(cells: Sequence[str | None], separator: str) -> str:

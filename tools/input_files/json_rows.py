@@ -15,7 +15,8 @@ TOKENS = re.compile(r'"(?:[^"\\]++|\\.)*+"|[\[\]{}]')
 
 _decode = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _skip = json.JSONDecoder(parse_int=len, parse_float=len).raw_decode
-"""Finds where a JSON value ends, which msgspec cannot."""
+"""Finds where a JSON value ends, which msgspec cannot. The value itself is discarded, so `len`
+stands in for the conversion of numbers."""
 
 
 @define
@@ -26,19 +27,22 @@ class JsonRows:
     """The lines of the file. A long line may come in several parts."""
     file: str
     _text: str = field(default="", init=False)
+    """The text that is being parsed. It is consumed up to `_at`, which is in the line `_line`."""
     _at: int = field(default=0, init=False)
     _line: int = field(default=1, init=False)
 
     def __iter__(self) -> Iterator[tuple[int, dict[str, str]]]:
         is_array = self._next_character() == "["
-        self._at += is_array
+        if is_array:
+            self._at += 1
         while self._next_character() == "{":
             line = self._line
             yield line, self._object()
-        if is_array and self._next_character() != "]":
-            reason = "each row must be an object" if self._text else "the array is truncated"
-            raise self._error(reason)
-        self._at += is_array
+        if is_array:
+            if self._next_character() != "]":
+                reason = "each row must be an object" if self._text else "the array is truncated"
+                raise self._error(reason)
+            self._at += 1
         if self._next_character():
             raise self._error("each row must be an object")
 
@@ -57,6 +61,7 @@ class JsonRows:
                 return ""
 
     def _pass(self, end: int) -> None:
+        """Consume the text up to this offset, and count its lines."""
         self._line += self._text.count("\n", self._at, end)
         self._at = end
 
@@ -109,8 +114,13 @@ class JsonRows:
 
 
 def _depth(text: str) -> int:
+    """Return how deeply JSON text is nested. TOKENS matches whole strings too, so that brackets
+    within them do not count."""
     depth = deepest = 0
     for token in TOKENS.findall(text):
-        depth += (token in "[{") - (token in "]}")
+        if token in "[{":
+            depth += 1
+        elif token in "]}":
+            depth -= 1
         deepest = max(deepest, depth)
     return deepest

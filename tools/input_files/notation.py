@@ -123,7 +123,7 @@ def amount_in(text: str) -> Amount | None:
 
 def _accounting_zero(text: str) -> Amount | None:
     match = ACCOUNTING_ZERO.fullmatch(text)
-    unit = match[1] or match[2] if match else ""
+    unit = (match[1] or match[2]) if match else ""  # It stands before or after the dash.
     return Amount("0", unit) if UNIT.fullmatch(unit) and _is_currency(unit) else None
 
 
@@ -132,6 +132,7 @@ def _is_unit(text: str) -> bool:
 
 
 def _is_currency(text: str) -> bool:
+    # "Sc" is Unicode's category of currency symbols.
     return text in CURRENCY_CODES or unicodedata.category(text[-1]) == "Sc"
 
 
@@ -161,11 +162,13 @@ def plain_number(text: str, sign: DecimalSign | None) -> str:
         raise Ambiguous(f"{quoted(text)} is {whole} or {cleaned.replace(',', '.')}0")
     digits = match and DIGITS[sign or decimal_sign(text) or "."].fullmatch(match[2])
     if match is None or digits is None:
-        other = f" with the decimal sign '{sign}'" if decimal_sign(text) else ""
-        raise CellError(f"a number{other}, not {quoted(text) if text else 'nothing'}")
-    whole = re.sub(r"\D", "", digits[1]).lstrip("0") or "0"
-    decimals = f".{digits[3]}" if digits[3] else ""
-    return f"{match[1].strip('+')}{whole}{decimals}{match[3] or ''}"
+        with_sign = f" with the decimal sign '{sign}'" if decimal_sign(text) else ""
+        raise CellError(f"a number{with_sign}, not {quoted(text) if text else 'nothing'}")
+    plus_or_minus, _, exponent = match.groups()
+    grouped_whole, _, decimals = digits.groups()
+    whole = re.sub(r"\D", "", grouped_whole).lstrip("0") or "0"
+    fraction = f".{decimals}" if decimals else ""
+    return f"{plus_or_minus.strip('+')}{whole}{fraction}{exponent or ''}"
 
 
 # Dates and times
@@ -176,10 +179,11 @@ def date_order(text: str) -> DateOrder | None:
     match = YEAR_LAST.match(clean(text))
     if match is None:
         return None
-    if int(match[3]) > 12:
+    first, separator, second, _ = match.groups()
+    if int(second) > 12:
         return "mdy"
     # A date with dots, such as 01.02.2024, is taken to begin with the day.
-    return "dmy" if match[2] == "." or int(match[1]) > 12 else None
+    return "dmy" if separator == "." or int(first) > 12 else None
 
 
 def split_date(text: str) -> tuple[str, str]:
@@ -214,7 +218,10 @@ def date_of(text: str, order: DateOrder | None, *, century: int | None = None) -
         raise CellError(f"{quoted(text)} lacks its century: write years with four digits")
     try:
         month_number = int(month) if month.isdigit() else MONTHS.index(month.lower()) + 1
-        return date(int(year) + ((century or 0) if len(year) == 2 else 0), month_number, int(day))
+        year_number = int(year)
+        if len(year) == 2:
+            year_number += century or 0
+        return date(year_number, month_number, int(day))
     except ValueError:
         as_read = f" in the order {order}" if match.re is YEAR_LAST else ""
         raise CellError(f"{quoted(text)} is not a valid date{as_read}") from None
@@ -225,8 +232,9 @@ def split_zone(clock: str) -> tuple[str, int | None]:
     zone = ZONE.search(clock)
     if zone is None:
         return clock, None
-    offset_s = int(zone[2] or 0) * 3600 + int(zone[3] or 0) * 60
-    return clock[: zone.start()], -offset_s if zone[1] == "-" else offset_s
+    sign, hours, minutes = zone.groups()
+    offset_s = int(hours or 0) * 3600 + int(minutes or 0) * 60
+    return clock[: zone.start()], -offset_s if sign == "-" else offset_s
 
 
 def clock_ns(clock: str, cell: str) -> int:
@@ -240,9 +248,10 @@ def clock_ns(clock: str, cell: str) -> int:
     if match is None:
         raise CellError(f"a time such as 09:30:00.123, not {quoted(cell)}")
     hours, minutes, seconds = int(match[1]), int(match[2]), int(match[3] or 0)
-    if hours > 23 or minutes > 59 or seconds > 60 or (match[5] and not 1 <= hours <= 12):
+    fraction, a_or_p = match[4], match[5]
+    if hours > 23 or minutes > 59 or seconds > 60 or (a_or_p and not 1 <= hours <= 12):
         raise CellError(f"{quoted(cell)} is not a valid time of day")
-    if match[5]:
-        hours = hours % 12 + (12 if match[5].lower() == "p" else 0)
-    fraction_ns = int((match[4] or "0").ljust(9, "0"))
+    if a_or_p:
+        hours = hours % 12 + (12 if a_or_p.lower() == "p" else 0)
+    fraction_ns = int((fraction or "0").ljust(9, "0"))
     return (hours * 3600 + minutes * 60 + seconds) * SECOND_NS + fraction_ns

@@ -123,18 +123,20 @@ class TableMessages:
     def write(self, output: IO[bytes], advance: Callable[[int], None]) -> None:
         """Convert every row. `advance` gets the bytes read. Raises TableError."""
         self._read_header()
-        arguments = msgspec.defstruct("Arguments", [*self._argument_at], gc=False)
+        arguments_class = msgspec.defstruct("Arguments", [*self._argument_at], gc=False)
         last_line = 0
         for batch in self._columns.batches():
-            messages = self._messages(batch, arguments)
+            messages = self._messages(batch, arguments_class)
             if self._columns.refusals:  # The reader raises, once it has looked for more.
                 continue
             # Blank lines stand for the lines without a row, so that each message keeps its line's
             # number.
-            before = [last_line, *batch.lines]
+            previous_lines = [last_line, *batch.lines]
             padded = (
                 b"\n" * (line - previous - 1) + message
-                for previous, line, message in zip(before, batch.lines, messages, strict=False)
+                for previous, line, message in zip(
+                    previous_lines, batch.lines, messages, strict=False
+                )
             )
             has_gaps = batch.lines[-1] - last_line > len(messages)
             try:
@@ -145,9 +147,8 @@ class TableMessages:
                 ) from None
             last_line = batch.lines[-1]
             self.rows += len(messages)
-            for line, message in zip(
-                batch.lines, messages[: EXAMPLES_MAX - len(self.examples)], strict=False
-            ):
+            examples = messages[: EXAMPLES_MAX - len(self.examples)]
+            for line, message in zip(batch.lines, examples, strict=False):
                 self.examples.append((line, message.decode()))
             advance(self.file.position())
 
@@ -155,8 +156,10 @@ class TableMessages:
         """What each column of the file has become."""
         roles: dict[str, str] = {}
         for at, name in enumerate(self._table.names):
-            uses = ["the key"] * (at == self._key_at)
-            uses += [f"argument {each}" for each, its in self._argument_at.items() if its == at]
+            uses: list[str] = ["the key"] if at == self._key_at else []
+            for argument, argument_at in self._argument_at.items():
+                if argument_at == at:
+                    uses.append(f"argument {argument}")
             if name:
                 roles[name] = " and ".join(uses) or "ignored"
         return roles
@@ -209,17 +212,17 @@ class TableMessages:
         required = [name for name, each in self._fields.items() if each.required]
         needed = [name for name in required if name not in self.named_columns]
         needed += self.named_columns.values()
-        needed += [] if self.route.actor.is_keyless else [self.key_column]
+        if not self.route.actor.is_keyless:
+            needed.append(self.key_column)
         # The header is the first line that names all needed columns. If none is needed, it is the
-        # first line that names any argument. The lambda counts the wanted names in a line, and the
-        # last argument is the count that suffices.
+        # first line that names any argument.
         wanted = {*map(plain_name, needed or self._fields)}
-        table = find_table(
-            self.file.lines(),
-            str(self.file.path),
-            lambda names: len(wanted.intersection(map(plain_name, names))),
-            len(wanted) if needed else 1,
-        )
+        enough = len(wanted) if needed else 1
+
+        def count_wanted(names: list[str]) -> int:
+            return len(wanted.intersection(map(plain_name, names)))
+
+        table = find_table(self.file.lines(), str(self.file.path), count_wanted, enough)
         if table is None:
             raise TableError(f"{self.file.path} is empty.")
         return table
@@ -237,8 +240,13 @@ class TableMessages:
         return {self._key_at: CellKind.INTEGER if self.route.actor.key is int else CellKind.TEXT}
 
     def _match_arguments(self) -> dict[int, CellKind]:
+        """Find the column of each argument, and return the kinds of those columns by position."""
         names = self._table.names
-        given = {name: self._position_of(each, names) for name, each in self.named_columns.items()}
+        # The position of the column that --column gives to an argument, or None if it is missing.
+        given = {
+            argument: self._position_of(column, names)
+            for argument, column in self.named_columns.items()
+        }
         # The columns that an argument may take by its own name. The others are blanked, which keeps
         # the positions.
         free = [
@@ -246,16 +254,16 @@ class TableMessages:
             for at, name in enumerate(names)
         ]
         kinds: dict[int, CellKind] = {}
-        for name, each in self._fields.items():
+        for name, declared in self._fields.items():
             at = given[name] if name in given else self._position_of(name, free)
             if at is not None:
                 self._argument_at[name] = at
                 if at != self._key_at:
-                    kinds[at] = kind_of(each.type)
+                    kinds[at] = kind_of(declared.type)
             elif name in given:
                 column = quoted(self.named_columns[name])
                 self._note_missing(f"there is no column {column} for {name}, only {self._names()}")
-            elif each.required:
+            elif declared.required:
                 self._note_missing(
                     f"{self._usage()} needs a column {name}, but there are only {self._names()}: "
                     f"name its column with --column {name}=COLUMN"
@@ -269,9 +277,10 @@ class TableMessages:
         """Return the position of the column with this name, or None. Case, spaces and punctuation
         are ignored if no name matches exactly.
         """
-        found = [at for at, name in enumerate(names) if name == wanted] or [
-            at for at, name in enumerate(names) if name and plain_name(name) == plain_name(wanted)
-        ]
+        found = [at for at, name in enumerate(names) if name == wanted]
+        if not found:
+            plain = plain_name(wanted)
+            found = [at for at, name in enumerate(names) if name and plain_name(name) == plain]
         if len(found) > 1:
             raise self._header_error(f"there are two columns {wanted}")
         return found[0] if found else None
@@ -287,20 +296,24 @@ class TableMessages:
 
     # The rows
 
-    def _messages(self, batch: Batch, arguments: Callable[..., object]) -> list[bytes]:
-        """Convert a batch of rows to messages. None are made once a column is refused. `arguments`
-        is a struct class with a field for each argument that has a column.
+    def _messages(self, batch: Batch, arguments_class: Callable[..., object]) -> list[bytes]:
+        """Convert a batch of rows to messages, or return [] once a column is refused.
+        `arguments_class` is a struct with a field for each argument that has a column.
         """
         self._has_unusual_cells = False
         keys = [None] * len(batch.lines)
         if self._key_at in batch.columns:
             keys = self._keys(batch, self._key_at)
         readable = ((name, at) for name, at in self._argument_at.items() if at in batch.columns)
-        values = [self._values(batch, at, name) for name, at in readable]
+        value_columns = [self._values(batch, at, name) for name, at in readable]
         if self._columns.refusals:
             return []
         # Turn the columns into rows: `map` takes one value from each column for each struct.
-        fields = map(arguments, *values) if values else [arguments()] * len(keys)
+        fields = (
+            map(arguments_class, *value_columns)
+            if value_columns
+            else [arguments_class()] * len(keys)
+        )
         names = [self.route.message.__name__] * len(keys)
         messages = [*map(_encode, map(_Message, keys, names, fields))]
         is_large = max(map(len, messages)) > OUTSIDE_BYTES_MAX
@@ -313,6 +326,8 @@ class TableMessages:
 
     def _keys(self, batch: Batch, at: int) -> Sequence[object]:
         actor, cells = self.route.actor, batch.columns[at]
+        # Two quick ways come first. A *literal* key is the cell itself, which needs no parsing. And
+        # a column of ordinary integers is converted in one call.
         is_literal = actor.key is str and not actor.has_text_keys
         if is_literal and all(cell and len(cell) <= SHORT_KEY_MAX for cell in cells):
             return cells
@@ -343,15 +358,18 @@ class TableMessages:
         members = alternatives(argument.type)
         # An empty cell means "" if the type has that value, or else None if the type has that.
         # Otherwise the argument is left out (UNSET), and gets its default.
-        takes_text = any(map(_may_be_empty_text, members))
-        takes_nothing = takes_text or any(isinstance(each, inspect.NoneType) for each in members)
+        takes_empty_text = any(map(_may_be_empty_text, members))
+        takes_none = any(isinstance(member, inspect.NoneType) for member in members)
+        takes_empty_cell = takes_empty_text or takes_none
 
         def value(cell: str | None) -> object:
-            if not cell and not takes_nothing:
+            if not cell and not takes_empty_cell:
                 if argument.required:
                     raise Rejected("the cell is empty")
                 return UNSET
-            text = cell if takes_text else cell or None
+            text = cell
+            if not cell and not takes_empty_text:
+                text = None
             # The *readings* are what the cell's text may mean, the likeliest first. `first_fitting`
             # takes the first one that has the argument's type.
             readings = cell_readings(text, argument.type, is_json=False)

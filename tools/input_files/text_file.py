@@ -29,9 +29,9 @@ class TableError(OperatorError):
     @classmethod
     def at(cls, file: object, line: int, reason: str, column: str = "") -> TableError:
         """An error that names the line, and the column if there is one."""
-        place = f"line {line}, column {column}" if column else f"line {line}"
+        location = f"line {line}, column {column}" if column else f"line {line}"
         ending = "" if "\n" in reason else "."
-        return cls(f"{file}, {place}: {reason}{ending}")
+        return cls(f"{file}, {location}: {reason}{ending}")
 
 
 def is_json(first_line: str) -> bool:
@@ -61,7 +61,7 @@ class TextFile:
         """Yield the lines with their endings, and refuse a line that is too long. With
         `splits_json`, a long line comes in parts instead if the file is JSON, which may be all in
         one line."""
-        number, first = 1, ""
+        number, first_nonblank = 1, ""
         try:
             codecs.lookup(self.encoding)
         except LookupError:
@@ -73,12 +73,13 @@ class TextFile:
                     is_part = len(line) == LINE_MAX and line[-1] not in "\r\n"
                     if not line.isascii():
                         line = self._checked(line, number)
-                    first = first or line.strip()
-                    if is_part and not (splits_json and is_json(first)):
+                    first_nonblank = first_nonblank or line.strip()
+                    if is_part and not (splits_json and is_json(first_nonblank)):
                         reason = f"a line has at most {LINE_MAX:,} characters"
                         raise TableError.at(self.path, number, reason)
                     yield line
-                    number += not is_part
+                    if not is_part:
+                        number += 1
         except UnicodeError:
             raise self._undecodable(number) from None
         except TableError:

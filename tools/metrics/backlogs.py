@@ -81,8 +81,8 @@ def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
     """
     report: Fields = (reading.alive and reading.status.get("backlogs")) or {}
     effects: dict[str, Fields] = {
-        name: each | {"is_rate_limited": _is_rate_limited(each, now_s)}
-        for name, each in report.get("effects", {}).items()
+        name: figures | {"is_rate_limited": _is_rate_limited(figures, now_s)}
+        for name, figures in report.get("effects", {}).items()
     }
     yield from _gauges("leftfold_effects", "effect", EFFECT_GAUGES, effects, now_s)
     given_up = CounterMetricFamily(
@@ -90,8 +90,8 @@ def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
         "Effects that were given up, with or without an @on_result method. Cancelled ones do not count.",
         labels=["effect"],
     )
-    for name, each in effects.items():
-        given_up.add_metric([name], each["given_up"])
+    for name, figures in effects.items():
+        given_up.add_metric([name], figures["given_up"])
     yield given_up
     yield GaugeMetricFamily(
         "leftfold_restore_unanswered",
@@ -120,6 +120,8 @@ def _is_rate_limited(effects: Fields, now_s: float) -> bool:
 def _gauges(
     prefix: str, label: str, gauges: tuple[Gauge, ...], items: dict[str, Fields], now_s: float
 ) -> Iterator[Metric]:
+    """Yield a metric for each gauge, with a sample for each item: an effect class or a hold. The
+    report has the time of the oldest waiting thing, from which the item's "age_s" is computed."""
     for suffix, help_text, value_of in gauges:
         family = GaugeMetricFamily(f"{prefix}_{suffix}", help_text, labels=[label])
         for name, item in items.items():

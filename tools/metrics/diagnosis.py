@@ -5,6 +5,10 @@ sentence names a cause. If the logic process, which runs the handlers, was satur
 cause. Otherwise the longest delays of the *hops* between the processes are compared with the
 longest request. A cause counts if it can explain at least half of a delay, which is why many
 conditions here double a figure.
+
+`diagnosis` joins three parts: `_slowest_requests` gives that first sentence, `_servers` looks at
+the web server and the FIX acceptor, and `_circumstances` adds snapshots, releases and the like.
+"Logic" is short for the logic process.
 """
 
 import time
@@ -28,6 +32,8 @@ NOTABLE_PERCENT = 10
 """Whatever takes less of the window is not worth a remark."""
 STARVED_PERCENT = 30
 """Shorter waits for a core are usual wherever processes share cores."""
+STARVED_BESIDE_DISK_PERCENT = 50
+"""If the disk explains the journal's delay, its waits for a core are named only from this on."""
 RECENT_RELEASE_S = 3600
 FAST_GROWTH_MIB_PER_S = 2
 MORE_WEB_PROCESSES = "run more web processes, with --processes"
@@ -88,7 +94,9 @@ def _slowest_requests(window: Window) -> str:
     # Name both causes. `measure_logic` lists logic's largest share first. The hop leads the
     # sentence if that share is an *activity* of leftfold's own, such as garbage collection, and not
     # a method of the app. It also leads if the journal explains half of the longest request.
-    if measure_logic(window)[0].is_activity or (process == JOURNAL and 2 * delay_ns >= longest_ns):
+    largest_share = measure_logic(window)[0]
+    journal_explains = process == JOURNAL and 2 * delay_ns >= longest_ns
+    if largest_share.is_activity or journal_explains:
         return f"{took}: {cause}; {in_logic}."
     return f"{took}: {in_logic}; {cause}."
 
@@ -126,6 +134,8 @@ def _demands_percent(window: Window, names: list[str]) -> dict[str, float]:
 
 
 def _saturation(window: Window, demands: dict[str, float], remedy: str) -> str:
+    """Describe a saturated server's busiest process, with the remedy that fits: more cores, a
+    better spread of the connections, or else `remedy`."""
     by_demand = sorted(demands, key=lambda name: demands[name])
     idlest, busiest = by_demand[0], by_demand[-1]
     used = f"{busiest} used {window.cpu_percent(busiest):.0f} % of a core"
@@ -192,18 +202,27 @@ def _cause_in(window: Window, process: str, delay_ns: float) -> str:
       and are added only if they took half of the time.
     - For any other case, name the starvation, or else just the process.
     """
-    waited = window.core_wait_percent(process) or 0.0
-    could_explain = waited / 100 * window.seconds * 1e9 >= delay_ns / 2
-    ran = window.cpu_percent(process) or 0.0
-    is_starved = could_explain and waited > ran and waited >= STARVED_PERCENT
-    starvation = f"waited for a core {waited:.0f} % of the time"
-    if process == LOGIC and not is_starved:
-        return _logic(window)
-    if process == LOGIC and waited < WAIT_PER_RUN_MAX * ran:
-        return f"{_logic(window)}, and {starvation}"
+    waited_percent = window.core_wait_percent(process) or 0.0
+    waited_ns = waited_percent / 100 * window.seconds * 1e9
+    could_explain = waited_ns >= delay_ns / 2
+    ran_percent = window.cpu_percent(process) or 0.0
+    is_starved = (
+        could_explain and waited_percent > ran_percent and waited_percent >= STARVED_PERCENT
+    )
+    starvation = f"waited for a core {waited_percent:.0f} % of the time"
+    if process == LOGIC:
+        if not is_starved:
+            return _logic(window)
+        if waited_percent < WAIT_PER_RUN_MAX * ran_percent:
+            return f"{_logic(window)}, and {starvation}"
+        return f"{process} {starvation}"
     disk_ns = _disk_delays_ns(window)
     if process == JOURNAL and 2 * sum(disk_ns) >= delay_ns:
-        also = f", and the journal {starvation}" if waited >= 50 else ""
+        also = (
+            f", and the journal {starvation}"
+            if waited_percent >= STARVED_BESIDE_DISK_PERCENT
+            else ""
+        )
         return f"the disk took up to {format_ns(max(disk_ns))} for a batch{also}"
     if is_starved:
         return f"{process} {starvation}"

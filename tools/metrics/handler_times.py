@@ -28,6 +28,7 @@ class HandlerTime:
     message: str
     actor: str
     handler: str
+    """The method's name. It is "-", as is `actor`, if the row is not a known method's."""
     calls: int
     each_ns: float | None
     """The time of one call, or None if no call was timed yet."""
@@ -42,6 +43,7 @@ class HandlerTime:
     is_live: bool = False
     """Whether most of this handler's time was for live queries."""
     is_activity: bool = False
+    """Whether this is work of leftfold's own, such as garbage collection, and not a method."""
     answer_bytes: int = 0
     """The mean size of a query's answers."""
     is_timer: bool = False
@@ -50,7 +52,9 @@ class HandlerTime:
     def label(self) -> str:
         """The name under which a display shows this row."""
         name = self.message if self.handler == "-" else self.handler
-        return f"({name})" if self.is_activity else name + " (live)" * self.is_live
+        if self.is_activity:
+            return f"({name})"
+        return name + " (live)" if self.is_live else name
 
 
 @frozen
@@ -102,7 +106,7 @@ def measure_logic(window: Window) -> list[HandlerTime]:
         HandlerTime(
             *names.of_message(id),
             calls=row.calls,
-            each_ns=row.spent_ns / max(1, row.calls) or None,
+            each_ns=row.spent_ns / max(1, row.calls) if row.spent_ns else None,
             share=row.spent_ns / span_ns if span_ns else 0.0,
             calls_per_s=row.calls / window.seconds if window.seconds else None,
             max_ns=row.max_ns,
@@ -122,11 +126,14 @@ def measure_handlers(window: Window) -> list[HandlerTime]:
     """Measure only the app's methods, as `measure_logic` does. If the window lasts zero seconds,
     their shares add up to 1."""
     times = [time for time in measure_logic(window) if not time.is_activity]
-    whole = 1.0 if window.seconds else sum(time.share for time in times) or 1.0
+    whole = 1.0
+    if not window.seconds:
+        whole = sum(time.share for time in times) or 1.0  # The sum is 0 if no call was timed.
     return [evolve(time, share=time.share / whole) for time in times]
 
 
 def _rows_in(window: Window) -> dict[int, TimeRow]:
+    """Return how much each row has grown within the window."""
     earlier = {} if window.before is window.after else _with_running_call(window.before)
     rows: dict[int, TimeRow] = {}
     for id, row in _with_running_call(window.after).items():
@@ -154,10 +161,11 @@ def _with_running_call(reading: Reading) -> dict[int, TimeRow]:
     for id, row in rows.items():
         if row.running_since_ns and LOGIC in reading.cpu_ns:
             running_ns = max(0, reading.at_ns - row.running_since_ns)
+            is_mostly_live = 2 * row.live_ns > row.spent_ns
             rows[id] = row._replace(
                 spent_ns=row.spent_ns + running_ns,
                 max_ns=max(row.max_ns, running_ns),
-                live_ns=row.live_ns + running_ns * (2 * row.live_ns > row.spent_ns),
+                live_ns=row.live_ns + running_ns if is_mostly_live else row.live_ns,
             )
     return rows
 

@@ -28,7 +28,10 @@ clamped to this.
 """
 
 HEADER = struct.Struct(">iiiiqqd")
+"""The cookie, the payload's length, an offset of the indexes, the digits, the lowest and the
+highest value, and a factor that converts values to floats."""
 WRAPPER = struct.Struct(">ii")
+"""The cookie of the compressed form, and the length of the compressed bytes."""
 
 
 @frozen
@@ -74,6 +77,8 @@ def _counts(histogram: HistogramSnapshot) -> dict[int, int]:
 
 
 def _index(value: int) -> int:
+    """Return the index of a value's bucket in an HdrHistogram. Each value below 256 has a bucket of
+    its own. From there on, the buckets double in width with each power of two."""
     octave = max(0, value.bit_length() - HALF_BITS - 1)
     return (octave << HALF_BITS) + (value >> octave)
 

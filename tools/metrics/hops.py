@@ -79,19 +79,24 @@ class Trails:
             match = rows[at] if at < len(rows) else None
         # `at` is 0 if no earlier row precedes the match. In a full trail, such a match proves
         # nothing, since the right row may have been overwritten.
-        return match if at or len(rows) < hop_times.ROWS - 1 else None
+        is_full = len(rows) >= hop_times.ROWS - 1
+        return None if at == 0 and is_full else match
 
     def span_ns(self, index: int) -> tuple[int, int] | None:
         """The start and end time of an entry that this replica sequenced."""
         if index not in self.sequenced_ns:
             return None
-        first, applied, last = (self.row_of(ring, index) for ring in ("ingress", "apply", "egress"))
-        if not (first and applied and last) or first.taken_ns > applied.taken_ns:
+        ingress, applied, egress = (
+            self.row_of(ring, index) for ring in ("ingress", "apply", "egress")
+        )
+        if not (ingress and applied and egress) or ingress.taken_ns > applied.taken_ns:
             return None
         # The reply to a resent command carries the original index, and so has no row of its own.
-        if last.number != index and self.sequenced_ns.get(index + 1, inf) > applied.released_ns:
+        # A row with a later index can be this entry's only if it covers the next entry too, which
+        # must then have been sequenced before this one was applied.
+        if egress.number != index and self.sequenced_ns.get(index + 1, inf) > applied.released_ns:
             return None
-        return first.written_ns or first.taken_ns, last.released_ns
+        return ingress.written_ns or ingress.taken_ns, egress.released_ns
 
 
 def read_trails(directories: Iterable[Path]) -> list[Trails]:
@@ -113,18 +118,22 @@ def read_trails(directories: Iterable[Path]) -> list[Trails]:
 
 def hops_of(replicas: Sequence[Trails], index: int) -> list[Hop]:
     """The hops of an entry in chronological order; empty if they are no longer known."""
-    spans = {span: trails for trails in replicas if (span := trails.span_ns(index))}
-    if not spans:
+    # Only a replica that has sequenced the entry, as the leader, knows its start and end time.
+    leaders_by_span = {span: trails for trails in replicas if (span := trails.span_ns(index))}
+    if not leaders_by_span:
         return []
-    begin_ns, end_ns = max(spans)  # A later leader may have given the index to another entry.
+    begin_ns, end_ns = max(
+        leaders_by_span
+    )  # A later leader may have given the index to another entry.
     hops: list[Hop] = []
     for replica in replicas:
-        steps = LEADER_STEPS if replica is spans[begin_ns, end_ns] else FOLLOWER_STEPS
-        for ring, step in steps.items():
+        steps = LEADER_STEPS if replica is leaders_by_span[begin_ns, end_ns] else FOLLOWER_STEPS
+        for ring, (process, step) in steps.items():
             row = replica.row_of(ring, index)
             if row is not None and begin_ns <= row.taken_ns <= end_ns + FOLLOWER_LAG_MAX_NS:
-                times = row.taken_ns - begin_ns, row.released_ns - row.taken_ns
-                hops.append(Hop(replica.directory.resolve().name, *step, *times))
+                at_ns = row.taken_ns - begin_ns
+                took_ns = row.released_ns - row.taken_ns
+                hops.append(Hop(replica.directory.resolve().name, process, step, at_ns, took_ns))
     return sorted(hops, key=lambda hop: hop.at_ns)
 
 

@@ -42,7 +42,8 @@ class Curve:
 
 def shown_percents(count: int) -> list[float]:
     """The percentiles that this many values support: at least one value is beyond each."""
-    # The bound stands for 100, which is one value, less a margin for rounding errors.
+    # `count * (100 - percent) / 100` values lie beyond a percentile, so the product must be at
+    # least 100. The bound is a little lower, to allow for rounding errors.
     return [percent for percent in PERCENTS if count * (100 - percent) >= 99.9]
 
 

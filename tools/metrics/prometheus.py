@@ -220,6 +220,7 @@ def help_of(process: str, name: str) -> str:
     """The help text of a counter or a histogram."""
     if text := HELP[process].get(name) or COMMON_HELP.get(name):
         return text
+    # A ring's metrics begin with the ring's name, as in `apply_wait_ns`.
     ring = next((ring.name for ring in RINGS if name.startswith(f"{ring.name}_")), "")
     return RING_HELP.get(name.removeprefix(f"{ring}_"), f"{name} of {process}.")
 
@@ -442,6 +443,7 @@ def _oldest_copies(reading: Reading) -> Iterator[Metric]:
 
 
 def _counters(reading: Reading) -> Iterator[Metric]:
+    """Yield the counters of the four processes. `reading.roles` has each one's metrics, by name."""
     for process in PROCESSES:
         if process not in reading.roles:
             continue
@@ -536,6 +538,8 @@ def _failures(reading: Reading, names: HandlerNames) -> Iterator[Metric]:
     """Yield the metrics of failed and dropped work. Every handler has a sample from the start, or
     Prometheus's `increase` would miss its first failure.
     """
+    # Work that no client waits for, such as a timer, is *parked* for a retry if its method fails.
+    # It is *dropped* if its method raises Rejected.
     report: dict[str, Any] = reading.status.get("failures") or {"counts": {}, "parked": 0}
     failures = CounterMetricFamily(
         "leftfold_handler_failures",

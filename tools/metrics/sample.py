@@ -3,6 +3,9 @@
 A reading comes from the memory-mapped counters in the replica's directory, from replica.json and
 from /proc. So a reading costs the replica nothing, and works for a dead replica too, except for its
 CPU time. The metrics of a window are the differences between two readings.
+
+A replica's processes pass batches of work through *rings*, which are queues in shared memory. A
+process without work is *parked*: it sleeps until another process rings its *doorbell*.
 """
 
 import time
@@ -57,7 +60,7 @@ END_TO_END = (
     ("sequenced to durable", CONSENSUS, "sequenced_to_durable_ns"),
     ("sequenced to applied", CONSENSUS, "sequenced_to_applied_ns"),
 )
-"""Times across several hops."""
+"""The times across several hops, each as (label, process, name of the histogram)."""
 
 
 @frozen
@@ -149,7 +152,9 @@ def cpu_of(pid: int) -> int | None:
     if not is_leftfold(pid):
         return None
     try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+        # The state follows the program's name, which is in brackets and may contain anything.
+        _, _, after_name = Path(f"/proc/{pid}/stat").read_text().rpartition(")")
+        state = after_name.split()[0]
         # The kernel's number for the clock of another process (clock_getcpuclockid).
         spent = time.clock_gettime_ns(~pid << 3 | 2)
     except OSError:
@@ -195,12 +200,13 @@ class Window:
         """The percentage of time that the process was ready to run, but had no core."""
         before, after = self.before.core_wait_ns, self.after.core_wait_ns
         percent = self._percent(before.get(process), after.get(process))
-        return percent and min(100.0, percent)  # The kernel counts a wait when it ends.
+        # The kernel counts a wait only when it ends, so a window may include more than its length.
+        return None if percent is None else min(100.0, percent)
 
-    def _percent(self, before: int | None, spent: int | None) -> float | None:
-        if spent is None or before is None or not self.seconds:
+    def _percent(self, before_ns: int | None, after_ns: int | None) -> float | None:
+        if after_ns is None or before_ns is None or not self.seconds:
             return None
-        return max(0, spent - before) / (self.after.at_ns - self.before.at_ns) * 100
+        return max(0, after_ns - before_ns) / (self.after.at_ns - self.before.at_ns) * 100
 
     def awake_percent(self, process: str) -> float | None:
         """The percentage of time that the process was not asleep. It includes waits for the disk."""
@@ -224,7 +230,10 @@ class Window:
             for reading in (self.before, self.after)
             if process in reading.roles and "doorbell" in reading.roles[process].words
         ]
-        return max(0, counts[1] - counts[0]) if len(counts) == 2 else 0
+        if len(counts) < 2:  # One of the readings lacks the count.
+            return 0
+        before, after = counts
+        return max(0, after - before)
 
 
 def summarize(histogram: HistogramSnapshot) -> dict[str, float]:
@@ -255,21 +264,22 @@ def report_of(window: Window) -> dict[str, Any]:
         "whole": {name: _times(window, process, metric) for name, process, metric in END_TO_END},
         "rings": [
             {
-                "name": row.name,
-                "from": row.producer,
-                "to": row.consumer,
-                "used_bytes": ring_used_bytes(after.roles, row.name),
-                "capacity_bytes": row.capacity_bytes(limits),
-                "fill_bytes": _times(window, row.consumer, f"{row.name}_fill_bytes"),
-                "batch_bytes": _times(window, row.consumer, f"{row.name}_batch_bytes"),
+                "name": ring.name,
+                "from": ring.producer,
+                "to": ring.consumer,
+                "used_bytes": ring_used_bytes(after.roles, ring.name),
+                "capacity_bytes": ring.capacity_bytes(limits),
+                "fill_bytes": _times(window, ring.consumer, f"{ring.name}_fill_bytes"),
+                "batch_bytes": _times(window, ring.consumer, f"{ring.name}_batch_bytes"),
             }
-            for row in RINGS
+            for ring in RINGS
         ],
     }
 
 
 def _process(window: Window, name: str) -> dict[str, Any]:
     snapshot = window.after.roles.get(name, Snapshot({}, {}, {}))
+    rates = {counter: round(window.rate(name, counter), 1) for counter in snapshot.counters}
     return {
         "pid": window.after.status["pids"].get(name),
         "alive": name in window.after.cpu_ns,
@@ -277,11 +287,7 @@ def _process(window: Window, name: str) -> dict[str, Any]:
         "core_wait_percent": _rounded(window.core_wait_percent(name)),
         "awake_percent": _rounded(window.awake_percent(name)),
         "counters": dict(snapshot.counters),
-        "rates_per_s": {
-            counter: round(window.rate(name, counter), 1) for counter in snapshot.counters
-        }
-        if window.seconds
-        else {},
+        "rates_per_s": rates if window.seconds else {},
         "doorbell": dict(zip(DOORBELL, snapshot.words.get("doorbell", ()), strict=False)),
         "histograms": {metric: _times(window, name, metric) for metric in snapshot.histograms},
     }

@@ -85,9 +85,13 @@ def processes_table(window: Window, *, wide: bool = True) -> Table:
         awake = window.histogram(name, "awake_ns")
         collections = window.histogram(name, "gc_ns")
         pid = window.after.status["pids"].get(name)
+        if name in window.after.cpu_ns:  # Only a process that is alive has a CPU time.
+            pid_text = f"{pid}"
+        else:
+            pid_text = f"{pid} (gone)" if pid else "-"
         table.add_row(
             name,
-            f"{pid}" if name in window.after.cpu_ns else f"{pid} (gone)" if pid else "-",
+            pid_text,
             _percent(window.cpu_percent(name)),
             _percent(window.core_wait_percent(name)),
             _percent(window.awake_percent(name)),
@@ -110,8 +114,8 @@ def servers_table(window: Window, *, wide: bool = True) -> Table:
     for name in after.servers:
         gone = "" if name in after.cpu_ns else " (gone)"
         labels = (name, f"{after.counter(name, 'pid')}{gone}") if wide else (f"{name}{gone}",)
-        ok, *others = (window.count(name, outcome) for outcome in OUTCOMES)
-        counts = (ok, *others) if wide else (ok, sum(others))
+        ok, *not_ok = (window.count(name, outcome) for outcome in OUTCOMES)
+        counts = (ok, *not_ok) if wide else (ok, sum(not_ok))
         p50, p99, _, longest = _percentile_cells(window.histogram(name, REQUEST_NS))
         table.add_row(
             *labels,
@@ -129,10 +133,8 @@ def hops_table(window: Window, *, wide: bool = True) -> Table:
     long that process took, and the times across several hops.
     """
     if wide:
-        waiting, serving = (
-            ("wait p50", "p99", "p99.9", "max"),
-            ("service p50", "p99", "p99.9", "max"),
-        )
+        waiting = ("wait p50", "p99", "p99.9", "max")
+        serving = ("service p50", "p99", "p99.9", "max")
         table = _table("hop", "process", numeric=("count", *waiting, *serving))
     else:
         table = _table("hop", numeric=("wait p99", "max", "service p50", "p99", "max"))
@@ -142,13 +144,16 @@ def hops_table(window: Window, *, wide: bool = True) -> Table:
     for name, process, wait_metric, service_metric in rows:
         service = window.histogram(process, service_metric)
         waits = _percentile_cells(window.histogram(process, wait_metric))
+        # A time across several hops has no wait, so those cells are blank. The first hop has none
+        # either, since no ring precedes it, but it keeps its dashes.
         if wait_metric is None and name != HOPS[0].name:
             waits = [Text()] * len(waits)
         p50, p99, p999, longest = _percentile_cells(service)
         if wide:
             table.add_row(name, process, f"{service.count:,}", *waits, p50, p99, p999, longest)
         elif name not in ONLY_WIDE:
-            table.add_row(name, waits[1], waits[3], p50, p99, longest)
+            _, wait_p99, _, longest_wait = waits
+            table.add_row(name, wait_p99, longest_wait, p50, p99, longest)
     return table
 
 
@@ -159,18 +164,19 @@ def rings_table(window: Window, *, wide: bool = True) -> Table:
         table = _table("ring", "from → to", numeric=numeric)
     else:
         table = _table("ring", numeric=("now", "fill p99", "max", "batch p99", "max"))
+    # `_sizes` gives (p50, p99, max), and a narrow table leaves out the first.
     columns = slice(None) if wide else slice(1, None)
     limits = TransportLimits()
-    for row in RINGS:
-        fill = window.histogram(row.consumer, f"{row.name}_fill_bytes")
-        batch = window.histogram(row.consumer, f"{row.name}_batch_bytes")
-        if not window.after.histogram(row.consumer, f"{row.name}_fill_bytes").count:
+    for ring in RINGS:
+        fill = window.histogram(ring.consumer, f"{ring.name}_fill_bytes")
+        batch = window.histogram(ring.consumer, f"{ring.name}_batch_bytes")
+        if not window.after.histogram(ring.consumer, f"{ring.name}_fill_bytes").count:
             continue
-        capacity = row.capacity_bytes(limits)
-        used = ring_used_bytes(window.after.roles, row.name)
+        capacity = ring.capacity_bytes(limits)
+        used = ring_used_bytes(window.after.roles, ring.name)
         table.add_row(
-            row.name,
-            *([f"{row.producer} → {row.consumer}"] if wide else []),
+            ring.name,
+            *([f"{ring.producer} → {ring.consumer}"] if wide else []),
             *(f"{100 * size / capacity:.1f} %" for size in (used, *_sizes(fill)[columns])),
             *(_bytes(size) for size in _sizes(batch)[columns]),
         )

@@ -11,7 +11,9 @@ emptied, and stays for as long as something refers to it. If a user's object can
 change, the mirror raises `Obstacle`, and makes no progress until the object's owner drops it.
 
 `Alteration.plan` finds the obstacles and changes nothing. `Alteration.apply` makes the changes, and
-the caller must write all rows afterwards.
+the caller must write all rows afterwards. `Alteration` creates, drops and renames whole tables, and
+has a `TableChange` for the columns of each table that stays. A *dependent* is a user's object that
+refers to a table or a column, such as a view or an index (dependents.py).
 """
 
 import secrets
@@ -26,12 +28,15 @@ from .session import OWN, Obstacle, Session, quoted
 from .table_locks import ExclusiveLocks, lock_for_writing
 from .views import GRANTEE, View, collect_views
 
+# OWN is the name that the mirror gives to its own objects in the database. The mirror's tables are
+# those that have its trigger.
 OWN_TABLES = f"""
 SELECT relname, pg_class.oid FROM pg_class JOIN pg_trigger ON tgrelid = pg_class.oid
 WHERE relnamespace = to_regnamespace(%s) AND tgname = '{OWN}'"""
 COLUMNS = """
 SELECT attname, format_type(atttypid, atttypmod), attnotnull FROM pg_attribute
 WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped"""
+# The roles that have been granted SELECT on a table, other than its owner.
 READERS = f"""
 SELECT string_agg(DISTINCT {GRANTEE}, ', ') FROM pg_class, aclexplode(relacl)
 WHERE oid = to_regclass(%s) AND privilege_type = 'SELECT' AND grantee <> relowner"""
@@ -96,7 +101,7 @@ class TableChange:
     types: dict[str, str] = field(factory=dict[str, str], init=False)
     """The types of all columns, including columns that users have added."""
     former: dict[str, str] = field(factory=dict[str, str], init=False)
-    """The stored name of each column of the layout that is already stored."""
+    """Maps a column's name in the layout to its stored name, if the column exists already."""
     retyped: dict[str, Column] = field(factory=dict[str, Column], init=False)
     """The columns whose type changes, by stored name, each with its new definition."""
     dropped: list[str] = field(factory=list[str], init=False)
@@ -108,13 +113,17 @@ class TableChange:
         """Work out which columns to rename, retype, drop or keep. Add to `views` the views that
         must be dropped and created again for that. Raises Obstacle.
         """
-        for name, kind, is_not_null in self.session.run(COLUMNS, [self.oid]):
-            self.types[name] = kind
+        for name, type_name, is_not_null in self.session.run(COLUMNS, [self.oid]):
+            self.types[name] = type_name
             if is_not_null:
                 self._not_null.add(name)
-        before = {name: its for name, its in self.stored.columns.items() if name in self.types}
-        self.former = predecessors({one.name: one.labels for one in self.layout.columns}, before)
-        for name in sorted(before.keys() - self.former.values()):
+        # The labels by column name. A stored column that somebody has dropped does not count.
+        existing = {
+            name: labels for name, labels in self.stored.columns.items() if name in self.types
+        }
+        wanted = {column.name: column.labels for column in self.layout.columns}
+        self.former = predecessors(wanted, existing)
+        for name in sorted(existing.keys() - self.former.values()):
             self._plan_removal(name)
         # The names that stay occupied by columns which the layout does not take over: those that
         # users have added, and those that are `kept`.
@@ -131,9 +140,10 @@ class TableChange:
 
     @property
     def added(self) -> list[Column]:
-        """The columns that are mirrored from now on."""
-        shown = {new for new, old in self.former.items() if old not in self.stored.emptied}
-        return [column for column in self.layout.columns if column.name not in shown]
+        """The columns that are mirrored from now on, and were not before."""
+        # A column that was emptied earlier and is now filled again counts as added.
+        mirrored = {new for new, old in self.former.items() if old not in self.stored.emptied}
+        return [column for column in self.layout.columns if column.name not in mirrored]
 
     @property
     def emptied(self) -> list[str]:
@@ -143,14 +153,17 @@ class TableChange:
     @property
     def needs_exclusive_lock(self) -> bool:
         """Whether the change alters the table, and not only its rows."""
-        is_same = all(self.former.get(one.name) == one.name for one in self.layout.columns)
-        is_altered = self.dropped or self.retyped or self._not_null.intersection(self.emptied)
-        return bool(is_altered) or not is_same or self.name != self.layout.name
+        if self.dropped or self.retyped or self.name != self.layout.name:
+            return True
+        if self._not_null.intersection(self.emptied):  # These must lose their NOT NULL.
+            return True
+        # What is left is a column that is added or renamed.
+        return any(self.former.get(column.name) != column.name for column in self.layout.columns)
 
     @property
     def result(self) -> StoredTable:
         """What is stored afterwards."""
-        columns = {one.name: one.labels for one in self.layout.columns}
+        columns = {column.name: column.labels for column in self.layout.columns}
         columns |= {name: self.stored.columns[name] for name in self.kept}
         return StoredTable(self.layout.labels, columns, list(self.kept))
 
@@ -168,9 +181,10 @@ class TableChange:
         """
         steps: list[str] = []
         for name, column in self.retyped.items():
-            kind = column.type.name
-            value = f"{quoted(name)}::{kind}" if _converts(self.types[name], kind) else "NULL"
-            steps.append(f"ALTER COLUMN {quoted(name)} TYPE {kind} USING {value}")
+            new_type = column.type.name
+            can_cast = _converts(self.types[name], new_type)
+            value = f"{quoted(name)}::{new_type}" if can_cast else "NULL"
+            steps.append(f"ALTER COLUMN {quoted(name)} TYPE {new_type} USING {value}")
             if self._loses_rows(name, column):
                 self.session.run(f"DELETE FROM {self._table}")
         if steps:
@@ -199,6 +213,7 @@ class TableChange:
         self.session.run(f"ALTER TABLE {self._table} {action}")
 
     def _plan_removal(self, name: str) -> None:
+        """Decide whether a column that is no longer mirrored is dropped, or emptied and kept."""
         dependents = dependents_of(self.session, self.oid, name)
         if not dependents:
             self.dropped.append(name)
@@ -216,12 +231,13 @@ class TableChange:
         self.retyped[name] = column
         change = f"The column {self.name}.{name} becomes {column.type.name}"
         dependents = dependents_of(self.session, self.oid, name)
-        # These dependents keep PostgreSQL from changing the type. Views among them can be dropped
-        # and created again, and any `others` are an obstacle.
-        rigid = [each for each in dependents if each.kind is not Kind.ATTACHED]
-        if others := collect_views(self.session, rigid, views):
+        # PostgreSQL adapts ATTACHED dependents, such as indexes, to the new type. Any other one
+        # blocks the change. `collect_views` takes the views that can be dropped and created again,
+        # and returns the rest.
+        blocking = [dependent for dependent in dependents if dependent.kind is not Kind.ATTACHED]
+        if obstacles := collect_views(self.session, blocking, views):
             raise Obstacle(
-                f"{change}, which PostgreSQL refuses because of this: {described(others)}. Drop "
+                f"{change}, which PostgreSQL refuses because of this: {described(obstacles)}. Drop "
                 "that, and create it again once the mirror has gone on. It does so by itself for "
                 "plain views whose owner's role it has been granted."
             )
@@ -229,15 +245,18 @@ class TableChange:
             self._require_replaceable_rows(change)
 
     def _require_replaceable_rows(self, change: str) -> None:
-        if foreign := sorted(self.types.keys() - self.stored.columns.keys()):
+        """Raise Obstacle if deleting all rows would harm a user's columns or foreign keys. `change`
+        is the beginning of the error's text."""
+        if user_columns := sorted(self.types.keys() - self.stored.columns.keys()):
             raise Obstacle(
                 f"{change}, so all rows are replaced, and your columns would lose their values: "
-                f"{', '.join(foreign)}. Save and drop those, and the mirror goes on."
+                f"{', '.join(user_columns)}. Save and drop those, and the mirror goes on."
             )
-        if keys := foreign_keys_to(self.session, self.oid):
+        if foreign_keys := foreign_keys_to(self.session, self.oid):
             raise Obstacle(
-                f"{change}, so all rows are replaced, but this refers to them: {', '.join(keys)}. "
-                "Drop that, and create it again once the mirror has gone on."
+                f"{change}, so all rows are replaced, but this refers to them: "
+                f"{', '.join(foreign_keys)}. Drop that, and create it again once the mirror has "
+                "gone on."
             )
 
     def _loses_rows(self, name: str, column: Column) -> bool:
@@ -263,15 +282,17 @@ class Alteration:
         """Find out what has to change, and whether it can."""
         session = self.session
         oids: dict[str, int] = dict(session.run(OWN_TABLES, [quoted(session.schema)]).fetchall())
-        before = {name: table.labels for name, table in stored.items() if name in oids}
-        lock_for_writing(session, before)
-        former = predecessors({layout.name: layout.labels for layout in layouts}, before)
-        self._dropped = sorted(before.keys() - former.values())
+        # The labels by table name. A stored table that somebody has dropped does not count.
+        existing = {name: table.labels for name, table in stored.items() if name in oids}
+        lock_for_writing(session, existing)
+        # `former` maps a layout's name to the name of the existing table that it takes over.
+        former = predecessors({layout.name: layout.labels for layout in layouts}, existing)
+        self._dropped = sorted(existing.keys() - former.values())
         for name in self._dropped:
             self._require_unused(name, oids[name], stored[name])
         for layout in layouts:
             table = session.qualified(layout.name)
-            if layout.name not in before and session.oid(table):
+            if layout.name not in existing and session.oid(table):
                 raise Obstacle(
                     f"{table} exists, and is not the mirror's: rename it, or use another --schema."
                 )
@@ -316,21 +337,21 @@ class Alteration:
         for change in self._changes:
             for name in change.dropped:
                 yield f"Dropped {change.name}.{name}, which is no longer mirrored."
-            for name, users in change.kept.items():
+            for name, dependents in change.kept.items():
                 if name in change.emptied:
                     yield (
                         f"Emptied {change.name}.{name}, which is no longer mirrored. The column "
-                        f"stays for: {users}."
+                        f"stays for: {dependents}."
                     )
 
     def widenings(self) -> Iterator[str]:
         """Yield a sentence for each table and column that is mirrored from now on. Call this after
         `apply`."""
-        for layout, label, place in self._additions():
+        for layout, label, location in self._additions():
             readers = self.session.value(READERS, self.session.qualified(layout.name))
             such_as = f", such as {readers}" if readers else ""
             yield (
-                f"Access widens for {label}: it is now in {place}, for whoever may read that "
+                f"Access widens for {label}: it is now in {location}, for whoever may read that "
                 f"table{such_as}."
             )
 
@@ -341,13 +362,14 @@ class Alteration:
         for change in self._changes:
             layout = change.layout
             for column in change.added:
-                place = f"the column {layout.name}.{column.name}"
-                yield layout, layout.labels_of(column)[0], place
+                location = f"the column {layout.name}.{column.name}"
+                yield layout, layout.labels_of(column)[0], location
 
     def _retype(self) -> None:
         """Change the columns' types. This comes before any rename, since the views' queries have
         the old names."""
-        # Retyping rewrites a table, so first see whether the views can be created again.
+        # Retyping rewrites a whole table, which is wasted if a view then does not fit the new type.
+        # So the views are first tried on empty columns of those types, and that is rolled back.
         if self._views:
             with self.session.savepoint(is_trial=True):
                 for change in self._changes:
@@ -367,25 +389,25 @@ class Alteration:
             f"CREATE TABLE {table} ({definitions(layout)}) WITH (fillfactor = {FILL_PERCENT})"
         )
         guard_table(self.session, layout.name)
-        return StoredTable(layout.labels, {one.name: one.labels for one in layout.columns})
+        return StoredTable(layout.labels, {column.name: column.labels for column in layout.columns})
 
     def _require_unused(self, name: str, oid: int, stored: StoredTable) -> None:
         """Raise Obstacle if a user has built anything on a table that is to be dropped. PostgreSQL
         would itself refuse because of a view, but would silently drop an index or a trigger.
         """
         columns = {column for column, _, _ in self.session.run(COLUMNS, [oid])}
-        users = [each.description for each in dependents_of(self.session, oid)]
-        users += [f"column {column}" for column in sorted(columns - stored.columns.keys())]
-        if users:
+        dependents = [each.description for each in dependents_of(self.session, oid)]
+        dependents += [f"column {column}" for column in sorted(columns - stored.columns.keys())]
+        if dependents:
             raise Obstacle(
                 f"The table {name} is no longer mirrored, but dropping it would take this along: "
-                f"{', '.join(dict.fromkeys(users))}. Drop that, and the mirror goes on."
+                f"{', '.join(dict.fromkeys(dependents))}. Drop that, and the mirror goes on."
             )
 
 
 def definitions(layout: Layout) -> str:
     """The columns, as CREATE TABLE takes them."""
-    return ", ".join(f"{quoted(one.name)} {one.type.name}" for one in layout.columns)
+    return ", ".join(f"{quoted(column.name)} {column.type.name}" for column in layout.columns)
 
 
 def _converts(old: str, new: str) -> bool:
@@ -398,5 +420,6 @@ def _renames(former: Mapping[str, str]) -> list[tuple[str, str]]:
     temporary names, since a column or table may take the name that another gives up.
     """
     pairs = [(old, new) for new, old in former.items() if old != new]
-    away = [(old, f"{OWN}_{number}") for number, (old, _) in enumerate(pairs)]
-    return away + [(f"{OWN}_{number}", new) for number, (_, new) in enumerate(pairs)]
+    to_temporary = [(old, f"{OWN}_{number}") for number, (old, _) in enumerate(pairs)]
+    to_final = [(f"{OWN}_{number}", new) for number, (_, new) in enumerate(pairs)]
+    return to_temporary + to_final

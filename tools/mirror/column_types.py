@@ -7,6 +7,10 @@ A string is never a misfit because of its characters. PostgreSQL cannot store NU
 surrogate, so each is written as U+FFFD and four hexadecimal digits. U+FFFD itself is escaped in the
 same way, which makes the escaping reversible. Unlike in `leftfold export`, it is always escaped. So
 no real key can equal a shortened long key, which has U+FFFD followed by `#` (rows.py).
+
+`column_type`, at the end, picks the `ColumnType` for a declared type, which msgspec describes as an
+`info.Type`. Scalars have the types in `_SCALARS`, and anything else becomes `jsonb`. The functions
+named `_plain_*` are the quick paths for whole columns (`ColumnType.in_bulk`).
 """
 
 import re
@@ -170,7 +174,8 @@ def _time_of_day(value: time) -> str:
 
 
 def _interval(value: timedelta) -> str:
-    sign, length = "-" if value < timedelta() else "+", abs(value)
+    sign = "-" if value < timedelta() else "+"
+    length = abs(value)
     return f"{sign}{length.days} days {sign}{length.seconds}.{length.microseconds:06} seconds"
 
 
@@ -199,10 +204,14 @@ def _storable(text: str) -> str:
 
 def _is_as_in_messages(kind: info.Type, outer: tuple[type, ...] = ()) -> bool:
     """Whether values of this type have the same JSON in the state as in a message (json_values.py).
-    `outer` has the records around it."""
+    If so, msgspec can encode them directly. `outer` has the record classes around this type."""
     match kind := simplified(kind):
         case info.DataclassType(cls=cls, fields=fields):
-            if get_origin(cls) or cls in outer or not is_record(cls) or is_open(cls) or tag_of(cls):
+            if get_origin(cls) or cls in outer:  # The class is generic, or contains itself.
+                return False
+            # msgspec may write more than the fields of an *open* class, such as a cached property.
+            # A class has a tag if it is a member of some union.
+            if not is_record(cls) or is_open(cls) or tag_of(cls):
                 return False
             if cls.__subclasses__():  # Instances of subclasses have more fields.
                 return False
@@ -233,21 +242,22 @@ def _trees(
     # Each value is in one of two lists, with None in the other. Instances of the declared class are
     # taken apart field by field. Instances of subclasses have more fields, and are unfolded whole.
     records = [None if _is_of_subclass(value, kind) else value for value in values]
-    others = [
+    subclass_instances = [
         value if record is None else None for value, record in zip(values, records, strict=True)
     ]
-    trees = unfolded_cells(others, kind, place_of)
-    columns = {
-        each.name: _trees(
-            each.type,
-            attribute(records, each.name),
-            within(place_of, each.name),
+    trees = unfolded_cells(subclass_instances, kind, place_of)
+    trees_by_field = {
+        field.name: _trees(
+            field.type,
+            attribute(records, field.name),
+            within(place_of, field.name),
             (*outer, kind.cls),
         )
-        for each in kind.fields
+        for field in kind.fields
     }
-    for position in (position for position, record in enumerate(records) if record is not None):
-        trees[position] = {name: column[position] for name, column in columns.items()}
+    for position, record in enumerate(records):
+        if record is not None:
+            trees[position] = {name: column[position] for name, column in trees_by_field.items()}
     return trees
 
 

@@ -100,8 +100,8 @@ def prepare_constraints(
     keys = [ForeignKey(*row) for row in session.run(FOREIGN_KEYS, arguments)]
     inner = [key for key in keys if key.child in tables]
     found: dict[str, TableConstraints] = {}
-    for name, is_filtered, has_unique_index, has_triggers in session.run(TABLES, arguments):
-        if is_filtered:
+    for name, has_row_security, has_unique_index, has_triggers in session.run(TABLES, arguments):
+        if has_row_security:
             raise Obstacle(
                 f"The policies of the table {name} apply to the mirror too, and may hide rows from "
                 f"it. Run ALTER TABLE {session.qualified(name)} NO FORCE ROW LEVEL SECURITY, or "
@@ -112,8 +112,10 @@ def prepare_constraints(
         found[name] = TableConstraints(has_unique_index, has_triggers, references, cascades)
     _defer(session, locks, inner)
     # If somebody has dropped a table, its first statement says so.
-    plain = TableConstraints(has_unique_index=False, has_triggers=False, references=[], cascades=[])
-    return {name: found.get(name, plain) for name in _children_first(tables, inner)}
+    unconstrained = TableConstraints(
+        has_unique_index=False, has_triggers=False, references=[], cascades=[]
+    )
+    return {name: found.get(name, unconstrained) for name in _children_first(tables, inner)}
 
 
 def nullable_unique_columns(session: Session, table: str) -> set[str]:
@@ -137,9 +139,9 @@ def _defer(session: Session, locks: ExclusiveLocks, inner: list[ForeignKey]) -> 
                 f"The foreign key {key.name} would change rows of {key.child}, which must equal the "
                 "state. Declare it without ON UPDATE, and the mirror goes on."
             )
-    strict = [(key.child, key.name) for key in inner if key.child and not key.is_deferrable]
-    locks.take(session, {table for table, _ in strict})
-    for table, name in strict:
+    not_deferrable = [(key.child, key.name) for key in inner if key.child and not key.is_deferrable]
+    locks.take(session, {table for table, _ in not_deferrable})
+    for table, name in not_deferrable:
         session.run(
             f"ALTER TABLE {session.qualified(table)} ALTER CONSTRAINT {quoted(name)} DEFERRABLE"
         )
@@ -154,6 +156,6 @@ def _children_first(tables: Collection[str], inner: list[ForeignKey]) -> list[st
     for key in inner:
         if key.child and key.child != key.parent and key.on_delete != NO_ACTION:
             children[key.parent].add(key.child)
-    with suppress(CycleError):
+    with suppress(CycleError):  # With a cycle, no order is right for all tables.
         return list(TopologicalSorter(children).static_order())
     return list(tables)

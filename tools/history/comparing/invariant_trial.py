@@ -47,7 +47,8 @@ class Checked:
 
     check: Check
     failures: dict[bytes | None, str] | None
-    """The failures as `Check.failures` returns them, or None if that took too long."""
+    """The error of each failing actor by its key, or None if the check took too long. The key None
+    stands for the whole state, and an error is empty if the invariant raised nothing."""
 
 
 Findings = dict[tuple[int | None, str, int], Checked]
@@ -80,7 +81,8 @@ def check_all(machine: Machine) -> Findings:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         except OutOfTime:
             failures = None
-        name = check.actor and check.actor.id, check.function.__name__
+        actor_id = check.actor and check.actor.id  # None for an invariant that is not a method.
+        name = actor_id, check.function.__name__
         namesakes = sum(identity[:2] == name for identity in findings)
         findings[*name, namesakes] = Checked(check, failures)
     return findings
@@ -89,33 +91,43 @@ def check_all(machine: Machine) -> Findings:
 def compare(
     before: Findings, after: Findings, finished: set[Actor] | None
 ) -> Iterator[InvariantResult]:
-    """Compare the invariants before and after a release. While backfills are incomplete, only the
-    `finished` actors can break an invariant."""
-    for identity, now in after.items():
-        yield _result(before.get(identity), now, finished)
-    for identity, was in before.items():
+    """Compare the invariants before and after a release.
+
+    A *backfill* is a job that visits the actors after the release. An actor that it has yet to
+    visit may fail an invariant for that reason alone, so only the `finished` actors can break one.
+    `finished` is None if all backfills are complete.
+    """
+    for identity, checked_after in after.items():
+        yield _result(before.get(identity), checked_after, finished)
+    for identity, checked_before in before.items():
         if identity not in after:
-            yield InvariantResult(was.check.name, "removed")
+            yield InvariantResult(checked_before.check.name, "removed")
 
 
-def _result(was: Checked | None, now: Checked, finished: set[Actor] | None) -> InvariantResult:
-    name, actor, is_new = now.check.name, now.check.actor, was is None
-    if now.failures is None:
+def _result(before: Checked | None, after: Checked, finished: set[Actor] | None) -> InvariantResult:
+    """Judge one invariant by its failures before the release, if it existed then, and after it."""
+    name, actor, is_new = after.check.name, after.check.actor, before is None
+    if after.failures is None:
         reason = f"it needs more than {BUDGET_S:g} s of CPU time"
         return InvariantResult(name, "not_checked", is_new, examples=[reason])
-    earlier = {} if was is None else was.failures
-    fresh = [key for key in now.failures if key not in (earlier or ())]
-    certain = [key for key in fresh if finished is None or (actor and (actor.id, key) in finished)]
+    # The earlier failures are None, which means unknown, if that check ran out of time.
+    earlier_failures = {} if before is None else before.failures
+    newly_failing = [key for key in after.failures if key not in (earlier_failures or ())]
+    certainly_broken = [
+        key for key in newly_failing if finished is None or (actor and (actor.id, key) in finished)
+    ]
     outcome: Outcome
-    if certain and earlier is not None:
-        outcome, keys = "broken", certain
-    elif fresh:
-        outcome, keys = "unsettled", fresh
+    if certainly_broken and earlier_failures is not None:
+        outcome, keys = "broken", certainly_broken
+    elif newly_failing:
+        outcome, keys = "unsettled", newly_failing
     else:
-        outcome, keys = "broken_before" if now.failures else "holds", [*now.failures]
+        outcome = "broken_before" if after.failures else "holds"
+        keys = [*after.failures]
     examples: list[str] = []
     for key in keys[:EXAMPLES_MAX]:
         label = "" if actor is None or key is None else repr(to_plain(actor.decode_key(key), STATE))
-        if text := ": ".join(filter(None, (label, now.failures[key]))):
+        if text := ": ".join(filter(None, (label, after.failures[key]))):
             examples.append(one_line(text)[:TEXT_MAX])
-    return InvariantResult(name, outcome, is_new, sum(key is not None for key in keys), examples)
+    actor_count = sum(key is not None for key in keys)
+    return InvariantResult(name, outcome, is_new, actor_count, examples)

@@ -1,4 +1,12 @@
-"""Describes all that a replayed command has led to, for a comparison of two builds."""
+"""Describes all that a replayed command has led to, for a comparison of two builds.
+
+Replies and events are not enough for that. A command may also start effects and timers, or fail in
+a way that its reply does not show. The machine reports these while it applies an entry, by calling
+`timer`, `job_step` and `failed`. The other methods describe the entry that was applied last.
+
+A *position* is (index of the entry, ordinal within it). A `Line` is a command or an output as a
+dict of plain values (decoding.py).
+"""
 
 from functools import cached_property
 from itertools import takewhile
@@ -45,9 +53,10 @@ class Outcomes(LaterWork):
         self._note_run(position, "job", route, key)
 
     def _note_run(self, position: Position, cause: str, route: Route, key: bytes) -> None:
-        if position[0] != self._runs_index:
-            self._runs_index, self._runs = position[0], {}
-        self._runs[position[1]] = cause, route, key
+        index, ordinal = position
+        if index != self._runs_index:
+            self._runs_index, self._runs = index, {}
+        self._runs[ordinal] = cause, route, key
 
     def named(self, line: Line) -> Line:
         """Add to a line of the last entry which timer or job's step has run there, since the log
@@ -64,35 +73,38 @@ class Outcomes(LaterWork):
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """Keep the reason of a failed import, which is given as text."""
-        if position[0] != self._index:
-            self._index, self._reasons = position[0], {}
+        index, _ = position
+        if index != self._index:
+            self._index, self._reasons = index, {}
         if isinstance(reason, str):
             self._reasons.setdefault(position, reason)
 
     def failures_in(self, index: int) -> dict[int, Failure]:
         """Return the failures of handlers in the last entry, by ordinal."""
         newest_first = reversed(self.machine.failures.recent.values())
-        return {
-            each.ordinal: each for each in takewhile(lambda it: it.index == index, newest_first)
-        }
+        in_entry = takewhile(lambda failure: failure.index == index, newest_first)
+        return {failure.ordinal: failure for failure in in_entry}
 
     def unanswered(self, index: int) -> bytes:
         """Return all that the last entry has led to apart from its replies and events, as bytes to
         compare."""
         reasons = self._reasons if self._index == index else {}
-        return self.raw() + repr((reasons, [*map(str, self.failures_in(index).values())])).encode()
+        later_work = self.raw()
+        failures = [str(failure) for failure in self.failures_in(index).values()]
+        return later_work + repr((reasons, failures)).encode()
 
     def source_of(self, command: Line, failure: Failure | None) -> str | None:
         """Return the source line of the app at which a command has failed, or else the line of its
         handler."""
-        for file, line, _ in reversed(failure.stack) if failure else ():
-            if file in self._own_files:
-                return str(Place(file, line))
+        if failure:
+            for file, line, _ in reversed(failure.stack):
+                if file in self._app_files:
+                    return str(Place(file, line))
         handler = self._handlers.get(failure.handler if failure else command.get("message", ""))
         return None if handler is None else str(place_of(handler))
 
     @cached_property
-    def _own_files(self) -> set[str]:
+    def _app_files(self) -> set[str]:
         return {function.__code__.co_filename for function in AppCode(self.machine.app).functions}
 
     @cached_property
@@ -108,7 +120,8 @@ class Outcomes(LaterWork):
         }
 
     def outputs(self, command: Line, slots: list[memoryview]) -> list[Line]:
-        """Describe each output slot of a command in the last entry."""
+        """Describe the events and the reply of a command in the last entry. `slots` has their
+        bytes. For an imported command that has failed, the reason replaces the reply."""
         outputs = outputs_of(command, slots, self.machine.app, self.renamed)
         reason = self._reasons.get((command["index"], command["ordinal"]))
         if "imported" in command and reason is not None:

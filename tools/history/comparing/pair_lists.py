@@ -1,8 +1,11 @@
 """Finds the dicts among plain values that JSON shows as lists of [key, value] pairs.
 
-An undeclared dict is marked, as in `{"$class": "dict", "$items": [[100, "a"]]}`. A declared dict with
-keys such as tuples is a bare list, and only its type says that it is a dict. So the process that has
-the app sends the paths of those lists along, and the process that compares turns them into `Pairs`.
+A *plain* value is one that JSON can hold. JSON's keys are text, so other dicts may become pairs.
+A dict whose type the app does not declare is then marked, as in
+`{"$class": "dict", "$items": [[100, "a"]]}`. A declared dict with keys such as tuples is a bare
+list, and only its type says that it is a dict. So the process that has the app sends the paths of
+those lists along (`pair_paths`), and the process that compares turns them into `Pairs`
+(`mark_pairs`).
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,6 +21,7 @@ from ....actors.codec.unfolding import NAME, REF
 PAIR_PATHS = "pair_paths"
 """The key under which an actor's line has the paths of its declared lists of pairs."""
 Path = tuple[str | int, ...]
+"""The keys and indexes that lead to a value within a plain value."""
 
 
 class Pairs(list[Any]):
@@ -28,16 +32,17 @@ def pair_paths(plain: Any, info: inspect.Type, path: Path = ()) -> Iterator[Path
     """Yield the path of each list that stands for a dict, in a plain value of this declared type."""
     if plain.__class__ not in (list, dict):
         return
-    members = alternatives(info)
+    members = alternatives(info)  # The members of a union, or else just this type.
     mapping = next((each for each in members if isinstance(each, inspect.DictType)), None)
     if plain.__class__ is dict:
         typed_dict = next((each for each in members if isinstance(each, TypedDictType)), None)
         record = record_type(plain, members) or typed_dict
-        types = {each.name: each.type for each in record.fields} if record else {}
-        for name, part in plain.items():
-            if part_type := types.get(name, mapping and mapping.value_type):
-                yield from pair_paths(part, part_type, (*path, name))
-    elif types := item_types(members):
+        field_types = {field.name: field.type for field in record.fields} if record else {}
+        # A JSON object is a record, with a type for each field, or a dict with one for all values.
+        for name, value in plain.items():
+            if value_type := field_types.get(name, mapping and mapping.value_type):
+                yield from pair_paths(value, value_type, (*path, name))
+    elif types := item_types(members):  # The list is declared as a collection of items.
         for at, (item, item_type) in enumerate(zip(plain, types, strict=False)):
             yield from pair_paths(item, item_type, (*path, at))
     elif mapping and _are_pairs(plain):
@@ -59,6 +64,8 @@ def pairs_in(plain: Any) -> list[Any] | None:
     """Return the pairs of a dict that is shown as pairs. Return None for any other value."""
     if isinstance(plain, Pairs):
         return plain
+    # Marked sequences have `$items` too, which may happen to look like pairs. The default "tuple"
+    # rules out an object without a `$class` in the same test.
     if plain.__class__ is not dict or plain.get(CLASS, "tuple") in (*SEQUENCES, "deque"):
         return None
     return plain[ITEMS] if _are_pairs(plain.get(ITEMS)) else None
@@ -69,8 +76,14 @@ def key_label(key: Any) -> str:
     if key.__class__ is dict:
         if key.get(CLASS) == "tuple":
             return key_label(key[ITEMS])
-        return next((str(key[mark]) for mark in (VALUE, NAME, REF) if mark in key), repr(key))
-    return f"({', '.join(map(key_label, key))})" if key.__class__ is list else repr(key)
+        # Any other marked object is shown by its value, its name or its reference, if it has one.
+        for mark in (VALUE, NAME, REF):
+            if mark in key:
+                return str(key[mark])
+        return repr(key)
+    if key.__class__ is list:
+        return f"({', '.join(map(key_label, key))})"
+    return repr(key)
 
 
 def _are_pairs(items: Any) -> bool:

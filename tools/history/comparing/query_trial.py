@@ -2,8 +2,9 @@
 that.
 
 Each query that needs no argument runs on the oldest and the newest actors of its class, before the
-activation and after it. Its guard is skipped. That happens in a fork, so whatever a query does leaves
-the rest of the check as it was.
+new build is activated and after that. Its *guard*, the `allow=` function that checks the caller, is
+skipped. The queries run in a fork, so whatever they do leaves the rest of the upgrade check as it
+was.
 """
 
 import os
@@ -43,7 +44,8 @@ class QueryTrial:
     """The result, for the queries that both builds have."""
 
     failures: list[str] = Factory(list[str])
-    """A sentence for each query that fails for an actor that it has answered for."""
+    """A sentence for each query that fails after the release, on an actor for which it worked
+    before."""
     untried: list[str] = Factory(list[str])
     """The names of the queries that could not be compared on any actor."""
 
@@ -67,7 +69,8 @@ def try_new_build(machine: Machine, before: Outcomes) -> QueryTrial:
     """Repeat, after the activation, the queries that had an answer."""
     routes = {id: route for id, route in machine.app.queries.items() if id in before}
     answered = {id: [key for key, error in before[id].items() if not error] for id in routes}
-    after, trial = _in_forks(machine, answered), QueryTrial()
+    after = _in_forks(machine, answered)
+    trial = QueryTrial()
     for id, route in routes.items():
         if not after[id]:
             trial.untried.append(route.method.name)
@@ -89,8 +92,9 @@ def _sample_for(route: Route, machine: Machine) -> list[bytes]:
     if route.actor.is_keyless:
         return [b""]
     actors = machine.state.actors[route.actor.id]
-    ends = *islice(actors, ACTORS_AT_EACH_END), *islice(reversed(actors), ACTORS_AT_EACH_END)
-    return [*dict.fromkeys(ends)]
+    oldest = islice(actors, ACTORS_AT_EACH_END)
+    newest = islice(reversed(actors), ACTORS_AT_EACH_END)
+    return [*dict.fromkeys((*oldest, *newest))]  # With few actors, the two overlap.
 
 
 def _in_forks(machine: Machine, keys: Keys) -> Outcomes:
@@ -114,8 +118,12 @@ def _in_forks(machine: Machine, keys: Keys) -> Outcomes:
 
 
 def _write_outcomes(machine: Machine, keys: Keys, pipe: int) -> int:
-    """Write a line as each query begins, and one for each outcome."""
-    signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
+    """Run the queries in a fork, and write reports to the pipe as JSON lines.
+
+    A report is (id of the query, a list of (key, error)). Each query begins with an empty report.
+    So if that query ends the fork, `_in_forks` knows not to try it again.
+    """
+    signal.signal(signal.SIGVTALRM, signal.SIG_DFL)  # Running out of time then kills the fork.
     executor = machine.renew_executor(indexes=machine.indexes)
     executor.begin_entry(machine.state.index, machine.state.time_ns)
     with open(pipe, "wb", buffering=0) as file, muted():
@@ -130,8 +138,8 @@ def _write_outcomes(machine: Machine, keys: Keys, pipe: int) -> int:
 
 
 def _run(executor: Executor, route: Route, keys: list[bytes]) -> Iterator[tuple[bytes, str]]:
-    """Run a query for each key, and yield the key with the error, or with "" for an answer. A
-    refusal, such as for a missing argument, is neither, and yields nothing."""
+    """Run a query for each key, and yield the key with the error, or with "" for an answer. Yield
+    nothing if the machine refuses the request itself, as it does for a missing argument."""
     id, version, body = route.message_id, route.versions.current, encode_body({})
     for key in keys:
         # Most queries expect the actor's owner as their caller, so the key serves as the caller's

@@ -3,7 +3,12 @@
 
 A worker process loads the state that is kept from before the release, and applies the release's
 entry. The actors are compared by their encodings, since describing millions would take too long.
-What a backfill has done later is not included.
+What a *backfill*, a job that the release starts, has done later is not included.
+
+An actor's field goes through three forms here. It is *encoded* as msgpack, which is cheap to
+compare. If the encodings differ, they are decoded to *plain* values, as JSON would hold them
+(`_plain`). For the report these are *shown* with the names of enum members, and with dicts marked
+as such (`_shown`). ABSENT stands for a value that one build lacks.
 
     python -P -m leftfold.tools.history.comparing.release_changes KEPT_DIRECTORY
 """
@@ -111,14 +116,14 @@ def _result(directory: Path) -> Iterator[bytes]:
     builds = builds_of(history, None)
     machine = worker.never_freed(fold(history, builds.app, index - 1, load=builds.load))
     gc.disable()  # A replica also disables the garbage collector during a release.
-    old = machine.app
-    before = encodings_of(worker.never_freed(machine.state), _keyed(old))
-    jobs = {job.id for job in machine.state.jobs}
+    old_app = machine.app
+    before = encodings_of(worker.never_freed(machine.state), _keyed(old_app))
+    earlier_jobs = {job.id for job in machine.state.jobs}
     advance_to(machine, history, index)
     if machine.refused_build or machine.build is None:
         raise OperatorError(f"here, its build is refused: {machine.refused_build.rstrip('.')}.")
     after = encodings_of(machine.state, _keyed(machine.app))
-    tally = _Tally(old, machine.app, FieldAlignment.of(records_of(machine.app, _as_plain)))
+    tally = _Tally(old_app, machine.app, FieldAlignment.of(records_of(machine.app, _as_plain)))
     for id in before | after:
         tally.add_class(id, before.get(id, {}), after.get(id, {}))
     changes = ReleaseChanges(
@@ -127,13 +132,14 @@ def _result(directory: Path) -> Iterator[bytes]:
         machine.migrated,
         tally.in_order(),
         dropped=[*map(str, machine.release.drops), *machine.given_up],
-        has_backfill=any(job.id not in jobs for job in machine.state.jobs),
+        has_backfill=any(job.id not in earlier_jobs for job in machine.state.jobs),
         difference=machine.warning(),
     )
     yield msgspec.json.encode(changes)
 
 
 def _keyed(app: App) -> list[int]:
+    """Return the ids of the actor types, without the keyless one that stands in for functions."""
     return [id for id, actor in app.actor_types.items() if not actor.is_keyless]
 
 
@@ -142,11 +148,14 @@ def _plain(encoded: bytes | msgspec.Raw | None) -> Any:
 
 
 def _as_plain(value: object) -> Any:
+    """Return the plain form that a live value would have after being stored, so that a default can
+    be compared with stored values."""
     return _plain(encode([unfolded(value)]))[0]
 
 
 @cache
 def _default(cls: type, name: str) -> str | None:
+    """Return the `repr` of a field's plain default, or None if no default is known."""
     return record_of(cls, _as_plain)[name].default
 
 
@@ -162,59 +171,66 @@ class _Tally:
     )
 
     def add_class(self, id: int, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
-        for key in (key for key in before if key not in after):
-            deleted = with_member_names(self.old, id, _plain(before[key]))
-            self._count(id, key, "", Change.DELETED, deleted, ABSENT)
-        pairs = (
-            _field_pairs(self.old.actor_types[id], self.new.actor_types[id])
-            if before and after
-            else []
-        )
-        for key, new in after.items():
-            old = before.get(key)
-            if old is None:
-                created = with_member_names(self.new, id, _plain(new))
+        """Count the changes to one class. `before` and `after` have its encoded actors, by key."""
+        for key, encoding in before.items():
+            if key not in after:
+                deleted = with_member_names(self.old, id, _plain(encoding))
+                self._count(id, key, "", Change.DELETED, deleted, ABSENT)
+        name_pairs: list[tuple[str, str]] = []
+        if before and after:  # Otherwise one of the builds may lack the class.
+            name_pairs = _field_pairs(self.old.actor_types[id], self.new.actor_types[id])
+        for key, new_encoding in after.items():
+            old_encoding = before.get(key)
+            if old_encoding is None:
+                created = with_member_names(self.new, id, _plain(new_encoding))
                 self._count(id, key, "", Change.CREATED, ABSENT, created)
-            elif old != new and UNKNOWN not in (old, new):
-                old_fields, new_fields = _decode_fields(old), _decode_fields(new)
-                for old_name, new_name in pairs:
-                    was, now = old_fields.get(old_name), new_fields.get(new_name)
-                    if was != now:
-                        self._add_field(id, key, old_name, new_name, _plain(was), _plain(now))
+                continue
+            # UNKNOWN stands for an actor that has no encoding to compare.
+            if old_encoding == new_encoding or UNKNOWN in (old_encoding, new_encoding):
+                continue
+            old_fields, new_fields = _decode_fields(old_encoding), _decode_fields(new_encoding)
+            for old_name, new_name in name_pairs:
+                old_field, new_field = old_fields.get(old_name), new_fields.get(new_name)
+                if old_field != new_field:
+                    old_plain, new_plain = _plain(old_field), _plain(new_field)
+                    self._add_field(id, key, old_name, new_name, old_plain, new_plain)
 
     def in_order(self) -> list[FieldChange]:
         kinds = [*Change]
         return sorted(
             self._changes.values(),
-            key=lambda each: (kinds.index(each.change), each.actor, each.field),
+            key=lambda row: (kinds.index(row.change), row.actor, row.field),
         )
 
     def _add_field(
-        self, id: int, key: bytes, old_name: str, new_name: str, was: Any, now: Any
+        self, id: int, key: bytes, old_name: str, new_name: str, old_plain: Any, new_plain: Any
     ) -> None:
         """Count one field of one actor whose encoding has changed, as dropped, added, reset or
-        changed. `old_name` or `new_name` is empty if that build lacks the field. `was` and `now`
-        are its plain values as stored, and `before` and `after` the same values as they are shown.
+        changed. `old_name` or `new_name` is empty if that build lacks the field. Values are
+        compared by `repr`, which tells 1 from 1.0 and True.
         """
-        before = _shown(self.old, id, old_name, was)
-        after = _shown(self.new, id, new_name, now)
+        old_shown = _shown(self.old, id, old_name, old_plain)
+        new_shown = _shown(self.new, id, new_name, new_plain)
         if not new_name:
-            if repr(was) != _default(self.old.actor_types[id].cls, old_name):
-                self._count(id, key, old_name, Change.DROPPED, before, after)
+            if repr(old_plain) != _default(self.old.actor_types[id].cls, old_name):
+                self._count(id, key, old_name, Change.DROPPED, old_shown, new_shown)
             return
-        has_default = repr(now) == _default(self.new.actor_types[id].cls, new_name)
+        has_default = repr(new_plain) == _default(self.new.actor_types[id].cls, new_name)
         if not old_name:
             if not has_default:
-                self._count(id, key, new_name, Change.ADDED, before, after)
+                self._count(id, key, new_name, Change.ADDED, old_shown, new_shown)
             return
         # Aligning hides the renamed fields of nested records, and their new fields that hold
         # defaults. The field has changed only if it still differs both as stored and as shown.
-        before = self.alignment.aligned(before, after)
-        if repr(self.alignment.aligned(was, now)) != repr(now) and repr(before) != repr(after):
+        old_shown = self.alignment.aligned(old_shown, new_shown)
+        differs_as_stored = repr(self.alignment.aligned(old_plain, new_plain)) != repr(new_plain)
+        if differs_as_stored and repr(old_shown) != repr(new_shown):
             change = Change.RESET if has_default else Change.CHANGED
-            self._count(id, key, new_name, change, before, after)
+            self._count(id, key, new_name, change, old_shown, new_shown)
 
-    def _count(self, id: int, key: bytes, field: str, change: Change, was: Any, now: Any) -> None:
+    def _count(
+        self, id: int, key: bytes, field: str, change: Change, before: Any, after: Any
+    ) -> None:
         # A deleted actor or a dropped field is shown by its old names, as in the kept state.
         app = self.old if change in (Change.DELETED, Change.DROPPED) else self.new
         if (id, field, change) not in self._changes:
@@ -222,14 +238,20 @@ class _Tally:
         row = self._changes[id, field, change]
         row.actors += 1
         if len(row.examples) < EXAMPLES_MAX:
-            path, a, b = next(field_differences(field, was, now), (field, was, now))
+            # The example is the first difference within the field, or else the whole field.
+            path, old_value, new_value = next(
+                field_differences(field, before, after), (field, before, after)
+            )
             row.examples.append(
-                Difference(row.actor, to_plain(app.decode_key(id, key), STATE), path, a, b)
+                Difference(
+                    row.actor, to_plain(app.decode_key(id, key), STATE), path, old_value, new_value
+                )
             )
 
 
 def _shown(app: App, id: int, name: str, value: Any) -> Any:
-    """Prepare the plain value of an actor's field for a comparison."""
+    """Return the plain value of an actor's field as it is shown. Members of numbered enums get
+    their names, and lists that stand for dicts are marked, so that they are compared by key."""
     fields = with_member_names(app, id, {name: value})
     mark_pairs(fields, [*pair_paths(fields, type_info(app.actor_types[id].cls))])
     return fields[name]
@@ -240,13 +262,14 @@ def _field_pairs(old: ActorType, new: ActorType) -> list[tuple[str, str]]:
     field."""
     # The former names of both classes count: in a rollback, it is the old class that knows both
     # names of a field.
-    old_names = {
+    unmatched = {
         name: {name, *former_names_of(old.cls).get(name, ())} for name in field_names(old.cls)
     }
     pairs: list[tuple[str, str]] = []
-    for name in field_names(new.cls):
-        names = {name, *former_names_of(new.cls).get(name, ())}
-        old_name = next((each for each, others in old_names.items() if names & others), "")
-        old_names.pop(old_name, None)
-        pairs.append((old_name, name))
-    return pairs + [(name, "") for name in old_names]
+    for new_name in field_names(new.cls):
+        new_aliases = {new_name, *former_names_of(new.cls).get(new_name, ())}
+        matches = (name for name, old_aliases in unmatched.items() if new_aliases & old_aliases)
+        old_name = next(matches, "")
+        unmatched.pop(old_name, None)
+        pairs.append((old_name, new_name))
+    return pairs + [(name, "") for name in unmatched]

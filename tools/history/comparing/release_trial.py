@@ -44,22 +44,23 @@ class ReleaseTrial:
     @property
     def passes(self) -> bool:
         """Whether every backfill succeeds, and the release breaks no invariant."""
-        breaks = any(each.outcome == "broken" for each in self.invariants)
-        return not (breaks or self.failure or any(each.failures for each in self.backfills))
+        breaks_invariant = any(invariant.outcome == "broken" for invariant in self.invariants)
+        backfill_fails = any(backfill.failures for backfill in self.backfills)
+        return not (breaks_invariant or self.failure or backfill_fails)
 
     def not_tried(self) -> Iterator[str]:
         """Yield what the trial has left out, each part with the reason."""
-        for each in self.backfills:
-            if each.untried_since:
-                visits = f"{each.untried:,} of {counted(each.total, 'visit')}"
-                yield f"{visits} of {each.command}: {each.untried_since}"
+        for backfill in self.backfills:
+            if backfill.untried_since:
+                visits = f"{backfill.untried:,} of {counted(backfill.total, 'visit')}"
+                yield f"{visits} of {backfill.command}: {backfill.untried_since}"
         if count := self.started_timers:
             yield f"the timers and effects that the release starts ({count:,})"
-        for each in self.invariants:
-            if each.outcome == "not_checked":
-                yield f"invariant {each.name}: {each.examples[0]}"
-            elif each.outcome == "removed":
-                yield f"invariant {each.name}: the new code does not have it"
+        for invariant in self.invariants:
+            if invariant.outcome == "not_checked":
+                yield f"invariant {invariant.name}: {invariant.examples[0]}"
+            elif invariant.outcome == "removed":
+                yield f"invariant {invariant.name}: the new code does not have it"
 
     def to_dict(self) -> Line:
         """Convert the trial's results to plain values."""
@@ -72,8 +73,11 @@ class ReleaseTrial:
 
 
 def run_trial(side: Side, sample: int | None, builds: Builds | None) -> ReleaseTrial:
-    """Try the release of this side's app. `builds` is as for `check_upgrade`."""
-    size, trial = ALL if sample is None else sample, ReleaseTrial()
+    """Try the release of the new code, which `side` names. Each backfill visits at most `sample`
+    actors, or all if that is None. A caller that is a worker itself passes the `builds` that it has
+    loaded, and the trial then runs in its forks, and not in a new interpreter."""
+    size = ALL if sample is None else sample
+    trial = ReleaseTrial()
     if builds is None:
         start = side.start_forks("trial_worker", size)
     else:
@@ -87,8 +91,14 @@ def run_trial(side: Side, sample: int | None, builds: Builds | None) -> ReleaseT
 
 
 def _read(after: WorkerOutput, before: WorkerOutput, trial: ReleaseTrial) -> None:
+    """Fill in the trial from the outputs of the worker's two forks.
+
+    The fork `after` runs the backfills. It writes the total number of visits, the number made so
+    far after each batch, an empty line, the `Ending`, and some of the changed actors. The fork
+    `before` is then asked for the same actors as they were before the backfills.
+    """
     lines = after.lines()
-    counts = map(int, takewhile(b"\n".__ne__, lines))
+    counts = map(int, takewhile(lambda line: line != b"\n", lines))
     with waiting("checking the invariants, and activating the new code"):
         total = next(counts)
     with progress("running the backfills", total, "visits") as advance:

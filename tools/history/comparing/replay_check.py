@@ -8,6 +8,10 @@ A digest covers all outputs so far, so after one difference every later digest w
 starting replica simply stops there. This check instead *corrects* the machine's digest to the
 recorded one and goes on, so that it finds the later differences as well.
 
+Not every entry has a recorded digest, so a difference can only be traced to a *span*: the entries
+between two recorded digests. The old outputs themselves are not stored, so the check lists a few
+of the span's commands as *suspects*.
+
 The replay needs the replica's hash seed, so it runs in check_worker.py.
 """
 
@@ -109,7 +113,9 @@ class Comparer:
         self._history, self._builds, self._machine = history, builds, machine
         self._last, self._begin = last, begin
         self._recorded = _recorded_digests(history, machine.state.index, last)
-        self._newest = max((index for index in history.snapshots if index <= last), default=0)
+        """The digests that the replicas have recorded, by the index of the last entry covered."""
+        snapshots = (index for index in history.snapshots if index <= last)
+        self._newest_snapshot = max(snapshots, default=0)
         self._result = ReplayCheck()
         self._applied: deque[Applied] = deque(maxlen=KEPT_ENTRIES_MAX)
         """The entries with outputs after `_span_start`."""
@@ -118,15 +124,16 @@ class Comparer:
         self._uncorrected = machine.digest
         """The digest that the machine would have if it had never been corrected."""
         self._is_comparable = True
-        """False once outputs have come from a stand-in for the code that wrote the log. From then
-        on, a difference says nothing about Python or the libraries, and is not counted.
+        """False once outputs have come from other code than wrote the log, as happens if the log
+        lacks a build's sources. From then on, a difference says nothing about Python or the
+        libraries, and is not counted.
         """
 
     def advance_to(self, index: int) -> None:
         """Apply the entries up to this one."""
         for entry, body in self._history.entries(self._machine.state.index + 1, index):
             self._apply(entry, body)
-            if entry.index == self._newest and self._is_comparable:
+            if entry.index == self._newest_snapshot and self._is_comparable:
                 self._compare_snapshot(entry.index)
             if entry.index in self._recorded:
                 self._compare_digest(entry.index)
@@ -147,24 +154,30 @@ class Comparer:
             self._is_comparable &= _is_original(machine, self._builds)
         if entry.kind == EntryKind.QUARANTINE:
             record = QuarantineRecord.read(bytes(body))
-            if record.is_first:  # The first quarantine record starts the digest again.
+            # Replicas that have diverged *quarantine* the affected actors, and the first such
+            # record starts the digest again. They have thereby dealt with that difference.
+            if record.is_first:
                 quarantine = record.quarantine
                 self._result.forget_from(0 if quarantine is None else quarantine.index)
                 self._span_start, self._uncorrected = entry.index, machine.digest
                 self._applied.clear()
 
     def _compare_snapshot(self, index: int) -> None:
+        """Compare the replayed actors with those in the snapshot of this entry."""
         stored, machine = self._begin(index), self._machine
         if stored.state.index != index:  # That snapshot is damaged.
             return
-        self._result.snapshot, self._recorded[index] = index, stored.digest
+        self._result.snapshot = index
+        self._recorded[index] = stored.digest  # A snapshot records a digest too.
         keys = differing(digests_of(stored), digests_of(machine))
         for actors in pairs(actors_of(stored, keys), actors_of(machine, keys)):
             self._result.state.add(*actors)
 
     def _compare_digest(self, index: int) -> None:
+        """Compare the digest after this entry with the recorded one, and begin the next span."""
         recorded, result, applied = self._recorded[index], self._result, self._applied
-        result.compared += self._is_comparable
+        if self._is_comparable:
+            result.compared += 1
         # The replicas have arrived at this replay's own digest, so an operator has accepted any
         # difference so far.
         if recorded == self._uncorrected:
@@ -172,9 +185,13 @@ class Comparer:
         elif recorded != self._machine.digest and self._is_comparable:
             result.different += 1
             if len(result.spans) < SPANS_MAX:
-                first = applied[0][0].index if applied else self._span_start + 1
+                first = self._span_start + 1
+                if applied:
+                    first_entry, _, _, _ = applied[0]
+                    first = first_entry.index
                 result.spans.append(_span(first, index, applied))
-        self._span_start, self._machine.state.digest = index, recorded
+        self._span_start = index
+        self._machine.state.digest = recorded  # The correction.
         applied.clear()
 
 
@@ -190,14 +207,19 @@ def _start(history: History, builds: Builds, first: int, last: int) -> int:
         if (old.names, old.rules) != (new.names, new.rules)
     ]
     snapshots = [index for index in history.snapshots if index <= last]
-    # `covered` is the last upgrade that has a snapshot at or after it, or 0. The comparison begins
-    # at the first such snapshot, or just before `first` if that is later.
-    covered = max((index for index in upgrades if index <= max(snapshots, default=0)), default=0)
-    return max(first - 1, min(at for at in snapshots if at >= covered) if covered else 0)
+    # The comparison begins at the first snapshot since the last upgrade that any snapshot covers,
+    # or just before `first` if that is later.
+    newest_snapshot = max(snapshots, default=0)
+    last_covered = max((index for index in upgrades if index <= newest_snapshot), default=0)
+    earliest = 0
+    if last_covered:
+        earliest = min(index for index in snapshots if index >= last_covered)
+    return max(first - 1, earliest)
 
 
 def _is_original(machine: Machine, builds: Builds) -> bool:
-    """Whether the machine runs the code that wrote the log, and not a stand-in for it."""
+    """Whether the machine runs the code that wrote the log. It does if the log has the active
+    build's sources, or if the local code is that very build."""
     build = machine.build
     return build is not None and (bool(build.sources) or builds.local_record.is_called(build.name))
 
@@ -206,9 +228,11 @@ def _recorded_digests(history: History, start: int, last: int) -> dict[int, int]
     """Return the digests that the replicas recorded for the entries after `start`, by index."""
     recorded: dict[int, int] = {}
     for entry, body in history.entries(start + 1, last):
+        # An entry's header may note the digest at an earlier entry, `distance` entries back.
         distance, digest = read_outputs_note(entry.note)
         if distance:
             recorded[entry.index - distance] = digest
+        # The newest digest may be in no entry yet, so the replica keeps it in a file of its own.
         if digest := history.acknowledged.digest_of(entry.index):
             recorded[entry.index] = digest
         # The digests since the skipped command include its outputs, which a replay omits.
@@ -220,6 +244,7 @@ def _recorded_digests(history: History, start: int, last: int) -> dict[int, int]
 
 def _span(first: int, last: int, applied: Iterable[Applied]) -> Span:
     answers = list(_answers(applied))
+    # False sorts before True, so the commands with a status other than OK come first.
     suspects = nsmallest(
         COMMANDS_MAX,
         answers,

@@ -4,6 +4,9 @@ sides.
 The states are compared as plain values, as they would be in JSON. A dict whose keys are not all
 text may come as a list of [key, value] *pairs* (pair_lists.py). Such dicts are matched by key, and
 not by position as lists are. Scalars are compared by `repr`, which tells 1 from 1.0 and True.
+
+The two *sides* of a comparison are called `a` and `b` throughout. An actor's *line* is a dict with
+the name of its type ("actor"), its "key", its "state" and its "quarantine".
 """
 
 from collections.abc import Iterator
@@ -60,15 +63,15 @@ class StateDifferences:
             self.renamed[a["actor"]] = b["actor"]
             if encode(a | {"actor": b["actor"]}) == encode(b):  # `==` would ignore order and types.
                 return
-        of_actor = actor_differences(a, b)
-        first = next(of_actor, None)
+        found = actor_differences(a, b)
+        first = next(found, None)
         if first is None:
             assert a and b  # No field differs, but the actor is counted, so it is shown as a whole.
             first = Difference(b["actor"], b["key"], "", a, b)
-        of_actor = chain([first], of_actor)
+        found = chain([first], found)
         room = DIFFERENCES_MAX - len(self.differences)
-        self.differences += islice(of_actor, room)
-        self.left_out += sum(1 for _ in of_actor)
+        self.differences += islice(found, room)
+        self.left_out += sum(1 for _ in found)  # Those for which there was no room.
         self.actors += 1
 
     def to_dict(self) -> Line:
@@ -100,7 +103,7 @@ def actor_differences(a: Line | None, b: Line | None) -> Iterator[Difference]:
 def field_differences(path: str, a: Any, b: Any) -> Iterator[tuple[str, Any, Any]]:
     """Yield (path, a, b) for each path at which two plain values differ, as deep as possible."""
     if _have_pairs(a, b) and (entries_a := _entries(a)) and (entries_b := _entries(b)):
-        yield from _of_entries(path, entries_a, entries_b)
+        yield from _of_entries(path, entries_a, entries_b)  # Dicts, of which one at least is pairs.
     elif isinstance(a, dict) and isinstance(b, dict):
         yield from _of_dicts(path, a, b)  # pyright: ignore[reportUnknownArgumentType]
     elif isinstance(a, list) and isinstance(b, list):
@@ -132,38 +135,49 @@ def _have_pairs(a: Any, b: Any) -> bool:
     """Return whether either value is a dict of pairs whose keys can be matched with the other's."""
     if isinstance(a, Pairs) != isinstance(b, Pairs):
         # In a JSON object, a declared key such as 1 has become text, so it would match no pair.
+        # An empty object has no such keys.
         return {} in (a, b)
     return pairs_in(a) is not None or pairs_in(b) is not None
 
 
 def _entries(plain: Any) -> Entries | None:
     """Return the entries of a dict. Return None for any other value, or if two keys look alike."""
-    pairs, attributes = pairs_in(plain), {CLASS: "dict"}
+    pairs = pairs_in(plain)
+    attributes = {CLASS: "dict"}
     if pairs is None:
+        # A JSON object is a dict with text keys, unless `$class` or `$ref` marks it as something
+        # else. A key of its own that begins with "$" has been escaped with a second one.
         if plain.__class__ is not dict or CLASS in plain or REF in plain:
             return None
         pairs = [[key.removeprefix("$"), item] for key, item in plain.items()]
-    elif not isinstance(plain, Pairs):
-        attributes = {name: part for name, part in plain.items() if name != ITEMS}
+    elif not isinstance(plain, Pairs):  # A marked dict, with its pairs under `$items`.
+        attributes = {name: value for name, value in plain.items() if name != ITEMS}
     items = {repr(key): (key, item) for key, item in pairs}
     return Entries(items, attributes) if len(items) == len(pairs) else None
 
 
 def _of_entries(path: str, a: Entries, b: Entries) -> Iterator[tuple[str, Any, Any]]:
     yield from _of_dicts(path, a.attributes, b.attributes)
-    for name, (key, _) in (a.items | b.items).items():
-        item_a, item_b = (side.items.get(name, (key, ABSENT))[1] for side in (a, b))
+    for key_repr, (key, _) in (a.items | b.items).items():
+        _, item_a = a.items.get(key_repr, (key, ABSENT))
+        _, item_b = b.items.get(key_repr, (key, ABSENT))
         yield from field_differences(f"{path}[{key_label(key)}]", item_a, item_b)
-    for name_a, name_b in _first_moved(a.items, b.items):
-        yield f"{path} (order)".strip(), a.items[name_a][0], b.items[name_b][0]
+    for repr_a, repr_b in _first_moved(a.items, b.items):
+        key_a, _ = a.items[repr_a]
+        key_b, _ = b.items[repr_b]
+        yield f"{path} (order)".strip(), key_a, key_b
 
 
 def _first_moved(a: dict[str, Any], b: dict[str, Any]) -> list[tuple[str, str]]:
-    """Return the first pair of keys that differs, if two dicts have the same keys in another order.
-    The order of a dict is part of the state, since a handler can see it."""
+    """If two dicts have the same keys in another order, return a list of one item: their keys at
+    the first position that differs. Otherwise return []. The order of a dict is part of the state,
+    since a handler can see it."""
     if a.keys() != b.keys():
         return []
-    return [*islice((pair for pair in zip(a, b, strict=True) if pair[0] != pair[1]), 1)]
+    for key_a, key_b in zip(a, b, strict=True):
+        if key_a != key_b:
+            return [(key_a, key_b)]
+    return []
 
 
 def _of_lists(path: str, a: list[Any], b: list[Any]) -> Iterator[tuple[str, Any, Any]]:

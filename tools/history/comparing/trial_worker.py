@@ -7,6 +7,10 @@ of its own (worker.py):
 after    a line with the number of visits ahead, one with the number made after each batch of the
          backfills, and an empty one; the `Ending` as JSON, and the actors that it has chosen
 before   once it is sent those actors' keys, describes them as the backfills found them
+
+A *backfill* is a job that a release starts, and that visits many actors. The *chosen* actors are
+those among the changed ones that are described in full. `_before` and `_after` are generators, so
+their work is done only in the fork that writes their output.
 """
 
 import gc
@@ -94,10 +98,13 @@ def _before(machine: Machine) -> Iterator[bytes]:
 
 
 def _after(machine: Machine, sample: int | None, before: Findings) -> Iterator[bytes]:
-    release_index, flush = machine.state.index, b""
+    """Run the backfills, and yield the output of the channel `after`. `before` is what the
+    invariants found before the release."""
+    release_index = machine.state.index
+    flush = b""  # An empty chunk makes the fork flush its output (worker.py).
     trial = BackfillTrial(machine, release_index, sample)
     types = keyed_types(machine) if trial.backfills else {}
-    unfilled = encodings_of(machine.state, types)
+    before_backfills = encodings_of(machine.state, types)
     yield b"%d\n" % trial.visits_left
     yield flush
     for _ in trial.run():
@@ -105,7 +112,7 @@ def _after(machine: Machine, sample: int | None, before: Findings) -> Iterator[b
         yield flush
     yield b"\n"
     yield flush
-    changed = survey(unfilled, encodings_of(machine.state, types), machine.app)
+    changed = survey(before_backfills, encodings_of(machine.state, types), machine.app)
     try:
         after = invariant_trial.check_all(machine)
         invariants = [*invariant_trial.compare(before, after, trial.finished_actors)]

@@ -25,7 +25,9 @@ The phases, in the order in which `check_upgrade` goes through them:
 4. The trial of backfills and invariants, if the build is accepted.
 
 An *upcaster* converts an actor to a later version of its class. A *migration* runs once, in the
-entry that activates the build, and a *backfill* is a job that visits the actors afterwards.
+entry that activates the build, and a *backfill* is a job that visits the actors afterwards. A
+*finding* is an incompatibility that the two builds' *schemas* show, which describe their classes.
+A `Conversion` (change_counts.py) is a worker's report of what the activation has done.
 """
 
 import json
@@ -206,8 +208,12 @@ class UpgradeCheck:
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
         breaks = self.mistakes or self.errors or any(finding.breaks for finding in self.findings)
-        differs = self.answers or self.state.actors or not self.replay.passes
-        differs = differs or self.conversion.queries.failures
+        differs = (
+            self.answers
+            or self.state.actors
+            or not self.replay.passes
+            or self.conversion.queries.failures
+        )
         return self.trial.passes and not (breaks or self.refused or differs or self.not_compared)
 
     @property
@@ -322,7 +328,10 @@ def check_upgrade(
         if result.rules < OLDEST_LIVE:
             result.errors.append(SKIPPED_RELEASE.format(version=result.rules))
         for finding in _out_of_order(app, saved, result.conversion):
-            (result.errors if finding.breaks else result.warnings).append(finding.sentence)
+            if finding.breaks:
+                result.errors.append(finding.sentence)
+            else:
+                result.warnings.append(finding.sentence)
         if result.active_schema is not None:
             settings = SettingsFile.find(directory=sources)
             result.warnings += login_warnings(result.active_schema, app, settings)
@@ -349,17 +358,20 @@ def _out_of_order(app: App, saved: Schema | None, conversion: Conversion) -> lis
         ]
 
 
-def _check_activation(side: Side, app: App, last: int, builds: Builds | None) -> UpgradeCheck:
-    """Find the verdict, and compare as many of the last commands as can be replayed."""
+def _check_activation(side: Side, app: App, wanted: int, builds: Builds | None) -> UpgradeCheck:
+    """Find the verdict, and compare as many of the last `wanted` commands as can be replayed."""
     history = side.history
-    new = str(build_of(app, side.app.partition(":")[0]))
+    new_build = str(build_of(app, side.app.partition(":")[0]))
+    # The fields of the new classes. Their defaults go through JSON, as the workers' answers do, so
+    # that the two can be compared.
     records = records_of(app, lambda value: json.loads(json.dumps(to_plain(value))))
     advice = advice_for(app)
 
     def check(count: int, *, after: int) -> UpgradeCheck:
+        """Make one attempt, with the last `count` commands that follow the entry `after`."""
         first, commands = last_commands(history, count, after=after)
         groups = AnswerGroups(FieldAlignment.of(records))
-        result = UpgradeCheck(new, first, history.last, commands, groups, warnings=[*advice])
+        result = UpgradeCheck(new_build, first, history.last, commands, groups, warnings=[*advice])
         if builds is None:
             start = side.start_forks("check_worker", first, history.last)
         else:
@@ -369,29 +381,29 @@ def _check_activation(side: Side, app: App, last: int, builds: Builds | None) ->
         _run(side, start, result)
         return result
 
-    # Here `last` is a number of commands. With `after=history.last`, none is replayed, and both
-    # sides begin at the current state.
-    if not last:
-        return check(last, after=history.last)
-    result = check(last, after=history.earliest or 0)
-    if result.has_begun or result.verdict == "refused" or not result.commands:
-        return result
+    # With `after=history.last`, no command is replayed, and both sides begin at the current state.
+    if not wanted:
+        return check(wanted, after=history.last)
+    full = check(wanted, after=history.earliest or 0)
+    if full.has_begun or full.verdict == "refused" or not full.commands:
+        return full
 
-    # A side could not load the state before those commands, and it does not have to. That state may
-    # belong to a build that was rolled back, or hold a job that has ended since, or a value that an
-    # operator has corrected. So try the current state, and then ever fewer commands.
-    shorter = check(last, after=history.last)
+    # A side could not load the state before those commands, which need not be a fault of the new
+    # code. That state may belong to a build that was rolled back, or hold a job that has ended
+    # since, or a value that an operator has corrected. So first try the current state, without any
+    # commands. If that loads, look for a longer replay that works, with ever fewer commands.
+    shorter = check(wanted, after=history.last)
     if not shorter.has_begun:
         return shorter
-    after = max(result.first, _last_change_of_build(history))
-    count = result.commands
+    after = max(full.first, _last_change_of_build(history))
+    count = full.commands
     while count:
         attempt = check(count, after=after)
         if attempt.has_begun:
             shorter = attempt
             break
         count = min(count, attempt.commands) // SHORTENING
-    shorter.left_out = result.commands - shorter.commands
+    shorter.left_out = full.commands - shorter.commands
     return shorter
 
 
@@ -421,11 +433,13 @@ def last_commands(history: History, count: int, *, after: int) -> tuple[int, int
 
 def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:
     """Whether a slot is a command that counts, and not one of the ROUTINE requests."""
-    # Field 7 of COMMAND is the version, which for a system request holds the number of its class.
-    is_command = kind == SlotType.COMMAND
-    return is_command and not (
-        message_id == requests.SYSTEM and COMMAND.unpack_from(slot)[7] in ROUTINE
-    )
+    if kind != SlotType.COMMAND:
+        return False
+    if message_id != requests.SYSTEM:
+        return True
+    # All of leftfold's own requests have the message id SYSTEM. The version tells their class.
+    *_, version = COMMAND.unpack_from(slot)
+    return version not in ROUTINE
 
 
 def _run(side: Side, start: StartForks, result: UpgradeCheck) -> None:
@@ -436,9 +450,9 @@ def _run(side: Side, start: StartForks, result: UpgradeCheck) -> None:
             _add_verdict(conversion, result)
             if not conversion.refused:
                 _compare(outputs, conversion, result)
-                result.verdict = (
-                    "accepted"  # Without sources in the log, this is all that is known.
-                )
+                # If the log lacks the active build's sources, no activation was tried. A comparison
+                # that ran to its end is then the only evidence for a verdict.
+                result.verdict = "accepted"
         except OperatorError as error:
             # Once the activation has accepted the build, a failure only spoils the comparison.
             if result.verdict == "accepted":
@@ -452,13 +466,14 @@ def _conversion(outputs: list[WorkerOutput]) -> Conversion:
         try:
             return msgspec.json.decode(next(outputs[ACTIVATION].lines()), type=Conversion)
         except OperatorError:
-            next(
-                outputs[0].lines(), None
-            )  # If the worker itself has failed, this raises its error.
+            # The worker writes its own errors to the first channel. If it has failed before it
+            # forked, reading that channel raises the real error.
+            next(outputs[0].lines(), None)
             raise
 
 
 def _add_verdict(conversion: Conversion, result: UpgradeCheck) -> None:
+    """Copy the outcome of the activation into the result, if the activation could be tried."""
     if not conversion.is_tried:
         return
     result.verdict = "refused" if conversion.refused else "accepted"
@@ -484,47 +499,51 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
 
     Both sides write the same sections in the same order: a line about the build, the answers up to
     an empty line, a line of the attributes that constructors have set, and the actors. Before its
-    actors, the new side also has a line with the module variables that it has changed. Below,
-    `lines[0]` is the new side and `lines[1]` the old one.
+    actors, the new side also has a line with the module variables that it has changed.
     """
     first, last = result.first, result.last
-    old, new, activation, replay, unmigrated = outputs
-    lines = new.lines(), old.lines()
+    old_side, new_side, activation, replay, unmigrated = outputs
+    new_lines, old_lines = new_side.lines(), old_side.lines()
     with waiting("loading the state, and converting it for the new code"):
-        active = decode(next(lines[1], b"{}"))  # First, since the new code may refuse the state.
-        result.active, result.is_known = active["build"], active["has_sources"]
-        result.rules, result.active_schema = active["rules"], active["schema"]
-        schema = decode(next(lines[0], b"{}"))
+        # The old side is read first, so that its build is known even if the new code refuses the
+        # state, in which case reading the new side raises.
+        old_build = decode(next(old_lines, b"{}"))
+        result.active, result.is_known = old_build["build"], old_build["has_sources"]
+        result.rules, result.active_schema = old_build["rules"], old_build["schema"]
+        new_build = decode(next(new_lines, b"{}"))
         result.has_begun = True
-        schemas = active["schema"], schema["schema"]
-        result.findings = [with_rename_kept(each, *schemas) for each in compare(*schemas)]
-        now, was = (_begun(read_answers(takewhile(b"\n".__ne__, side))) for side in lines)
+        schemas = old_build["schema"], new_build["schema"]
+        result.findings = [with_rename_kept(finding, *schemas) for finding in compare(*schemas)]
+        new_answers = _begun(read_answers(_until_empty_line(new_lines)))
+        old_answers = _begun(read_answers(_until_empty_line(old_lines)))
     with progress("comparing", last - first + 1, "entries") as advance:
-        for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
+        old_answers = _with_progress(old_answers, lambda index: advance(index - first + 1))
+        for difference in differences(old_answers, new_answers):
             if not result.groups.add(difference):
                 continue
             result.answers += 1
             if result.answers <= SHOWN_MAX:
                 result.shown.append(difference)
     with waiting("comparing the states"):
-        _add_lacking_attributes(next(lines[1]), next(lines[0]), conversion, result)
-        result.errors += unlisted_changes(msgspec.json.decode(next(lines[0])))
-        actors = differing_actors(old, new)
-        for old_line, new_line in actors:
-            result.state.add(old_line, new_line)
+        _add_lacking_attributes(next(old_lines), next(new_lines), conversion, result)
+        result.errors += unlisted_changes(msgspec.json.decode(next(new_lines)))
+        actors = differing_actors(old_side, new_side)
+        for old_actor, new_actor in actors:
+            result.state.add(old_actor, new_actor)
         _add_conversion(conversion, activation, unmigrated, result)
     with waiting("comparing a replay with what clients received"):
         result.replay = conversion.replay or _checked_replay(replay)
-    result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
-    result.added_classes = _added_classes(active["schema"], schema["schema"])
+    result.raises_a_version = _raises_a_version(*schemas)
+    result.added_classes = _added_classes(*schemas)
     if conversion.is_tried:
-        result.findings = [*_unsettled(result, active["schema"], schema["schema"])]
+        result.findings = [*_unsettled(result, *schemas)]
 
 
 def _add_lacking_attributes(
     old_line: bytes, new_line: bytes, conversion: Conversion, result: UpgradeCheck
 ) -> None:
-    """Compare what the constructors of both builds have set during the replays."""
+    """Add an error for each attribute that only the new code's constructors set, and that stored
+    objects therefore lack. The lines say what each side's constructors set during its replay."""
     old, new = (msgspec.json.decode(line, type=Attributes) for line in (old_line, new_line))
     suspects = merged(added(old, new), conversion.new_attributes)
     for mistake in lacking_attributes(suspects, conversion.stored_attributes):
@@ -532,21 +551,25 @@ def _add_lacking_attributes(
 
 
 def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompatibility]:
-    """Yield the findings that still matter after a build was accepted.
+    """Yield the findings that still matter after a build was accepted. `old` and `new` are the
+    schemas, which have a table of "actors" and one of "messages", each by id.
 
     A finding is a suspicion that is based on the types alone. The activation has shown that the
     stored values are fine, so what is left concerns clients, or values that may yet be written.
+    A finding about a class that is only ever stored therefore becomes harmless (`breaks=False`).
+    It is left out if that class is gone. It is also left out if it concerns a removed field, unless
+    the build drops values that it does not declare.
     """
     for finding in result.findings:
         table, id = f"{finding.kind}s", str(finding.id)
         # For a message, "taken" describes the method that takes it. Clients cannot send the message
         # of a timer or of an internal method, so like an actor it is only stored.
-        taken = old[table].get(id, {}).get("taken")
+        method = old[table].get(id, {}).get("taken")
         is_only_stored = finding.kind == "actor" or (
-            taken and (taken["kind"] == "on_timer" or taken["internal"])
+            method and (method["kind"] == "on_timer" or method["internal"])
         )
-        if taken and str(taken["actor"]) not in new["actors"]:
-            yield attrs.evolve(finding, breaks=False)  # The field has gone with its class.
+        if method and str(method["actor"]) not in new["actors"]:
+            yield attrs.evolve(finding, breaks=False)  # The method has gone with its actor class.
         elif not is_only_stored or id not in old[table]:
             yield finding
         elif finding.lost_field and finding.breaks and result.undeclared:
@@ -556,6 +579,8 @@ def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompati
 
 
 def _checked_replay(output: WorkerOutput) -> ReplayCheck:
+    """Let the fork of replay_check.py run, and return its result. It runs the log's own builds, so
+    its errors are labeled as the log's, and not as the new code's."""
     output.side = attrs.evolve(output.side, label="The log")
     output.ask_for({})  # Closing its stdin lets the fork begin.
     return msgspec.json.decode(b"".join(output.lines()), type=ReplayCheck)
@@ -580,15 +605,16 @@ def _add_conversion(
     fork that has run the migrations, and `before` that of the fork that has not.
     """
     chosen = conversion.upcast.chosen, conversion.migrated.chosen
-    result.migrations, result.migration_seconds = (
-        conversion.migrations,
-        conversion.migration_seconds,
-    )
+    result.migrations = conversion.migrations
+    result.migration_seconds = conversion.migration_seconds
+    # `before` writes two sections with an empty line between them. The first has each actor that is
+    # chosen for the upcasters, before and after those. The second has the actors that are chosen
+    # for the migrations, before those, and `after` has the same actors afterwards.
     lines: Iterator[bytes] = iter(())
     if any(chosen):
         before.ask_for(chosen)
         lines = before.lines()
-    upcast = map(decode, takewhile(b"\n".__ne__, lines))
+    upcast = map(decode, _until_empty_line(lines))
     # Each actor has two lines in a row, so zipping the iterator with itself pairs them.
     for old_line, new_line in zip(upcast, upcast, strict=True):
         if any(actor_differences(old_line, new_line)):
@@ -599,13 +625,19 @@ def _add_conversion(
     result.migrated.add_others(conversion.migrated)
 
 
+def _until_empty_line(lines: Iterator[bytes]) -> Iterator[bytes]:
+    """Return the rest of the current section of a fork's output."""
+    return takewhile(b"\n".__ne__, lines)
+
+
 def _begun(answers: Iterator[Answer]) -> Iterator[Answer]:
     """Wait for the first answer, so that the time to load a state does not count in the rate of the
     progress display."""
     return chain(list(islice(answers, 1)), answers)
 
 
-def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:
+def _with_progress(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:
+    """Yield the answers, and report the index of each one's entry."""
     for answer in answers:
         advance(answer.position[0])
         yield answer

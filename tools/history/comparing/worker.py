@@ -6,7 +6,11 @@ other results. It imports the app from the given sources, and writes no compiled
 
 A worker that runs several replays loads the state once, and then *forks* for each. The process that
 has started the worker, the *reader*, talks to each fork directly through pipes that it has opened
-in advance.
+in advance. The pipes of one fork are its *channel*.
+
+- The reader uses `start` or `start_forks`, and sees each fork as a `Fork`.
+- The worker uses a `Forker` to start the forks, and to report their exit codes.
+- A fork, or a worker that has none, writes its result with `serve`.
 """
 
 import os
@@ -39,6 +43,7 @@ gc.freeze()
 with muted_outlets():
     raise SystemExit(main())
 """
+"""What a worker's interpreter runs, once a folder and a module are filled in."""
 T = TypeVar("T")
 _kept: list[object] = []
 
@@ -128,9 +133,11 @@ class Channels:
         """Open one channel for each of these files, which will take the errors of its fork."""
         channels = cls([], [])
         for file in errors:
-            stdin, stdout, status = os.pipe(), os.pipe(), os.pipe()
-            channels.theirs.append([stdin[0], stdout[1], os.dup(file), status[1]])
-            channels.ours.append([stdin[1], stdout[0], status[0]])
+            stdin_read, stdin_write = os.pipe()
+            stdout_read, stdout_write = os.pipe()
+            status_read, status_write = os.pipe()
+            channels.theirs.append([stdin_read, stdout_write, os.dup(file), status_write])
+            channels.ours.append([stdin_write, stdout_read, status_read])
         return channels
 
     def forks_of(self, worker: subprocess.Popen[bytes] | ForkedProcess) -> list[Fork]:
@@ -150,11 +157,11 @@ def start_forks(
     """Start a worker that has a fork for each of the files in `errors`, and that writes its own
     errors to the first file. The descriptors of each channel are passed as one more argument."""
     channels = Channels.open(errors)
-    theirs, texts = (
-        [*chain(*channels.theirs)],
-        (",".join(map(str, each)) for each in channels.theirs),
+    inherited = [*chain(*channels.theirs)]
+    channel_arguments = [",".join(map(str, descriptors)) for descriptors in channels.theirs]
+    process = start(
+        module, identity, sources, errors[0], *arguments, *channel_arguments, inherited=inherited
     )
-    process = start(module, identity, sources, errors[0], *arguments, *texts, inherited=theirs)
     assert process.stdout is not None
     process.stdout.close()  # Only its forks have results.
     return channels.forks_of(process)
@@ -179,6 +186,7 @@ class Forker:
     """Starts, within the worker, the forks that `start_forks` expects."""
 
     _channels: dict[int, list[int]]
+    """The descriptors of each channel that has no fork yet: stdin, stdout, stderr and status."""
     _statuses: dict[int, int] = field(factory=dict[int, int], init=False)
     """Where the exit code of each running fork goes, by pid."""
 
@@ -195,6 +203,8 @@ class Forker:
         def run() -> int:
             for standard, descriptor in enumerate(streams):
                 os.dup2(descriptor, standard)
+            # A pipe only ends for its reader once all copies of it are closed. So the fork keeps
+            # nothing but its standard streams.
             for descriptor in chain(
                 streams, [status], self._statuses.values(), *self._channels.values()
             ):

@@ -88,28 +88,33 @@ class Condition:
                 f"--until {text!r} is not a Python expression: {reason}. "
                 "Write, for example, 'Account[\"alice\"].cents < 0'."
             ) from None
-        # Check the names now, since a misspelt one would only make the expression false. `read` has
-        # all names, and `bound` those that the expression binds itself, as in a comprehension. The
-        # `others` are consulted only while a name is still unknown.
-        read = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+        # Check the names now, since a misspelt one would only make the expression false. `used` has
+        # all names, and `bound` those that the expression binds itself, as in a comprehension.
+        used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
         bound = {
             node.id
             for node in ast.walk(tree)
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
         } | {node.arg for node in ast.walk(tree) if isinstance(node, ast.arg)}
         known = names_of(app)
-        wanted = read - bound - BUILTINS - STANDARD_NAMES.keys()
-        more = iter(others)
-        while wanted - known and (other := next(more, None)) is not None:
-            known |= names_of(other)
-        for name in sorted(wanted - known):
+        free = used - bound
+        wanted = free - BUILTINS - STANDARD_NAMES.keys()
+        # The `others` are consulted only while a name is still unknown.
+        remaining_apps = iter(others)
+        while wanted - known:
+            other_app = next(remaining_apps, None)
+            if other_app is None:
+                break
+            known |= names_of(other_app)
+        if unknown := wanted - known:
+            name = min(unknown)
             close = difflib.get_close_matches(name, [*known, *STANDARD_NAMES], 1)
             remedy = f"did you mean {close[0]}?" if close else f"it has {_listed(known)}."
             raise OperatorError(
                 f"--until {text!r} uses {name}, which the app does not have: {remedy}"
             )
-        scans = not (read - bound) & set(COMMAND_NAMES) and any(map(_walks, ast.walk(tree)))
-        return cls(text, frozenset(read), compile(tree, "--until", "eval"), scans)
+        scans = free.isdisjoint(COMMAND_NAMES) and any(map(_iterates, ast.walk(tree)))
+        return cls(text, frozenset(used), compile(tree, "--until", "eval"), scans)
 
     def holds(self, names: dict[str, Any], position: tuple[int, int]) -> bool:
         """Whether the expression is true with these names."""
@@ -132,6 +137,7 @@ class Condition:
         enums = [cls for cls in value_classes(app).values() if issubclass(cls, Enum)]
         for text in _strings_compared_with_fields(ast.parse(self.text.strip(), mode="eval")):
             for member in (member for cls in enums for member in cls):
+                # A member of a StrEnum does equal its value, so that comparison is no mistake.
                 if text in (member.name, member.value) and text != cast(object, member):
                     name = type(member).__name__
                     return f" No {name} equals {text!r}: did you mean {name}.{member.name}?"
@@ -142,14 +148,20 @@ def _strings_compared_with_fields(tree: ast.AST) -> Iterator[str]:
     """Yield the string literals that are compared with an attribute other than `name` or
     `value`."""
     for node in ast.walk(tree):
-        sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
-        if {side.attr for side in sides if isinstance(side, ast.Attribute)} - {"name", "value"}:
-            for item in (item for side in sides for item in getattr(side, "elts", [side])):
+        if not isinstance(node, ast.Compare):
+            continue
+        sides = [node.left, *node.comparators]
+        attributes = {side.attr for side in sides if isinstance(side, ast.Attribute)}
+        if attributes <= {"name", "value"}:
+            continue
+        for side in sides:
+            # A side may list several strings, as in `order.status in ("PAID", "SENT")`.
+            for item in getattr(side, "elts", [side]):
                 if isinstance(item, ast.Constant) and isinstance(item.value, str):
                     yield item.value
 
 
-def _walks(node: ast.AST) -> bool:
+def _iterates(node: ast.AST) -> bool:
     """Whether this part of an expression iterates over a collection."""
     is_view = isinstance(node, ast.Attribute) and node.attr in ("values", "items", "all")
     return is_view or isinstance(node, ast.comprehension)

@@ -48,27 +48,35 @@ def narrow(
     """Return the entries (first, last) in which to check every command, or None if no check found
     the condition true. If `exact`, the range is not narrowed."""
     first = max(first, (history.earliest or 0) + 1)
-    size = 0
-    for run in history.runs(first, last):
-        if (size := size + len(run)) > EXACT_COMMANDS * COMMAND_BYTES:
-            break
-    else:
+    if _is_short(history, first, last):
         return first, last
     if exact:
         print(f"leftfold: {SLOW}", file=sys.stderr)
         return first, last
-    start, interval = first, None
+    original_first = first
+    interval = None  # The first pass chooses its intervals by the size of the state.
     while hit := _first_interval(history, app, holds, first, last, load, interval):
-        is_narrower = hit[:2] != (first, last)
+        previous_range = first, last
         first, last, commands, actors = hit
+        is_narrower = (first, last) != previous_range
         if commands * actors <= EXACT_WORK or not is_narrower:
-            if first > start:
+            if first > original_first:
                 print(
                     f"leftfold: Entries before {first} were checked at intervals.", file=sys.stderr
                 )
             return first, last
         interval = commands // FAN_OUT
     return None
+
+
+def _is_short(history: History, first: int, last: int) -> bool:
+    """Whether these entries hold at most about EXACT_COMMANDS commands."""
+    size = 0
+    for run in history.runs(first, last):
+        size += len(run)
+        if size > EXACT_COMMANDS * COMMAND_BYTES:
+            return False
+    return True
 
 
 def _first_interval(
@@ -84,18 +92,19 @@ def _first_interval(
     commands. Return its first and last entry, its number of commands, and the number of actors at
     its end."""
     machine = fold(history, app, first - 1, load=load)
-    start, size = first, 0
+    interval_first, interval_bytes = first, 0
     with progress("narrowing", last - first + 1, "entries") as advance:
         for entry, body in history.entries(first, last):
             machine.replay(entry, body)
-            size += len(body) or COMMAND_BYTES
+            interval_bytes += len(body) or COMMAND_BYTES
             actors = machine.state.actors_count
-            due = max(INTERVAL_COMMANDS, actors) if interval is None else interval
+            interval_commands = max(INTERVAL_COMMANDS, actors) if interval is None else interval
+            is_due = interval_bytes >= interval_commands * COMMAND_BYTES
             # The first entry is checked too: the condition may have held all along.
-            if size >= due * COMMAND_BYTES or entry.index in (first, last):
+            if is_due or entry.index in (first, last):
                 if holds(machine):
-                    return start, entry.index, size // COMMAND_BYTES, actors
-                start, size = entry.index + 1, 0
+                    return interval_first, entry.index, interval_bytes // COMMAND_BYTES, actors
+                interval_first, interval_bytes = entry.index + 1, 0
                 advance(entry.index - first)
     machine.warn()
     return None

@@ -8,6 +8,10 @@ checked as the command of its ordinal, without a message or a reply.
 The condition is a Python expression (condition.py). It *scans* if it looks through many actors,
 which is too slow to do after every command. A position is (index of the entry, ordinal of the
 command in it).
+
+`find_first` searches for `--until`, and `find_broken` for `--invariants`. Each may first narrow the
+range (narrowing.py). `_search` then replays it, while a `Search` evaluates the condition. A search
+ends at the entry `index`, or within that entry if an `ordinal` is given.
 """
 
 from collections.abc import Callable, Iterator
@@ -69,18 +73,21 @@ def find_first(
             return condition.holds(names, (machine.state.index, 0))
 
         last = index if ordinal is None else index - 1
-        if (span := narrow(history, app, holds, first[0], last, load, exact)) is not None:
-            first = max(first, (span[0], 0))
-        condition.evaluated = condition.failed = 0
+        first_index, _ = first
+        span = narrow(history, app, holds, first_index, last, load, exact)
+        if span is not None:
+            span_first, _ = span
+            first = max(first, (span_first, 0))
+        condition.evaluated = condition.failed = 0  # Only the checks of single commands count.
     search = Search(condition, first)
     start_index = _search(search, history, app, index, ordinal, load)
     if search.found is None:
         # A condition that has raised every time is a mistake, and not a search without a match.
         is_unusable = condition.failed and condition.failed == condition.evaluated
-        raise (OperatorError if is_unusable else NoMatch)(
-            _no_match_message(condition, max(first, (start_index + 1, 0)), index, ordinal)
-            + condition.hint(search.machine.app)
-        )
+        error_class = OperatorError if is_unusable else NoMatch
+        searched_from = max(first, (start_index + 1, 0))
+        message = _no_match_message(condition, searched_from, index, ordinal)
+        raise error_class(message + condition.hint(search.machine.app))
     return search.found
 
 
@@ -94,10 +101,10 @@ def _search(
 ) -> int:
     """Check every command until one matches. Returns the index after which the search began."""
     start_index = max(history.earliest or 0, search.first[0] - 1)
-    start = fold(
-        history, app, start_index, load=load
-    )  # This part runs at full speed, which a watch would prevent.
-    machine = with_watch(start, search.before, history.skips, load)
+    # A *watch* is the function that a machine calls before each command. It slows the machine down,
+    # so the entries before the search are replayed without one.
+    unwatched = fold(history, app, start_index, load=load)
+    machine = with_watch(unwatched, search.before, history.skips, load)
     search.use(machine)
     outputs = Outputs()
     with progress("searching", index - start_index, "entries") as advance:
@@ -129,32 +136,37 @@ def find_broken(
     Unless `exact`, it is narrowed down as in `find_first`. Raises NoMatch if there is none, and
     OperatorError if one is broken where the search begins.
     """
-    checked: dict[App, Invariants] = {}
+    invariants_by_app: dict[App, Invariants] = {}
     violations: list[BrokenInvariant] = []
 
     def is_broken(machine: Machine) -> bool:
-        if machine.app not in checked:
-            checked[machine.app] = Invariants(machine.app)
-        violations[:] = islice(checked[machine.app].broken(machine.state, machine.read), 1)
+        """Check the invariants, and leave the first broken one, if any, in `violations`."""
+        if machine.app not in invariants_by_app:
+            invariants_by_app[machine.app] = Invariants(machine.app)
+        invariants = invariants_by_app[machine.app]
+        violations[:] = islice(invariants.broken(machine.state, machine.read), 1)
         return bool(violations)
 
-    before = max(history.earliest or 0, first[0] - 1)
-    if before and is_broken(start := fold(history, app, before, load=load)):
-        start.warn()
-        raise OperatorError(
-            f"Before entry {before + 1}, where the search begins, {violations[0]}. The command "
-            "that caused it is older: search from an earlier position, or in a backup."
-        )
-    if span := narrow(history, app, is_broken, before + 1, index, load, exact):
-        first = max(first, (span[0], 0))
+    start_index = max(history.earliest or 0, first[0] - 1)
+    if start_index:
+        start = fold(history, app, start_index, load=load)
+        if is_broken(start):
+            start.warn()
+            raise OperatorError(
+                f"Before entry {start_index + 1}, where the search begins, {violations[0]}. The "
+                "command that caused it is older: search from an earlier position, or in a backup."
+            )
+    if span := narrow(history, app, is_broken, start_index + 1, index, load, exact):
+        span_first, _ = span
+        first = max(first, (span_first, 0))
     condition = Condition("--invariants", frozenset(), compile("broken()", "--invariants", "eval"))
     search = Search(condition, first, is_broken)
     _search(search, history, app, index, ordinal, load)
     if search.found is not None:
         return search.found, violations[0]
-    if not any(checked.values()):
+    if not any(invariants_by_app.values()):
         raise OperatorError("The app has no invariants: mark a function with @invariant.")
-    raise NoMatch(f"No invariant is broken from entry {before + 1} to {index}.")
+    raise NoMatch(f"No invariant is broken from entry {start_index + 1} to {index}.")
 
 
 def _no_match_message(
@@ -190,6 +202,7 @@ class Search:
     found: Position | None = field(default=None, init=False)
     machine: Machine = field(init=False)
     _state: State = field(init=False)
+    """The state to which `names` are bound. An upgrade gives the machine another one."""
     names: dict[str, Any] = field(factory=dict[str, Any], init=False)
     """The variables that the condition sees."""
     entry: EntryHeader = field(init=False)
@@ -203,12 +216,13 @@ class Search:
     """The ordinal that is evaluated next."""
     _timer: int | None = field(default=None, init=False)
     """The ordinal of the timer that is running, which is evaluated once it has finished."""
-    _of_command: bool = field(default=False, init=False)
+    _uses_command: bool = field(default=False, init=False)
     """Whether the expression uses more of a command than its position."""
     _answers: Iterator[bytes] = field(factory=lambda: iter(()), init=False)
+    """The replies in this entry that have not been looked at yet."""
 
     def __attrs_post_init__(self) -> None:
-        self._of_command = bool(self.condition.uses & (MESSAGE_NAMES | REPLY_NAMES))
+        self._uses_command = bool(self.condition.uses & (MESSAGE_NAMES | REPLY_NAMES))
 
     def use(self, machine: Machine) -> None:
         """Bind the names to this machine's app and state, which an upgrade replaces."""
@@ -243,22 +257,24 @@ class Search:
 
     def _evaluate_up_to(self, ordinal: int) -> None:
         while self._next < ordinal:
+            finished = self._next
             self._next += 1
-            self._evaluate(self._next - 1, self._command_names(self._next - 1))
+            self._evaluate(finished, self._command_names(finished))
 
     def _evaluate_timer(self) -> None:
         if self._timer is not None:
             self._evaluate(self._timer, {})
 
-    def _evaluate(self, ordinal: int, of_command: dict[str, Any]) -> None:
+    def _evaluate(self, ordinal: int, command_values: dict[str, Any]) -> None:
+        """Raise Found if the condition holds now, after the command or timer with this ordinal."""
         index = self.entry.index
         if (index, ordinal) < self.first:
             return
         names = self.names
         names["index"], names["ordinal"], names["time_ns"] = index, ordinal, self.entry.time_ns
-        if self._of_command:
+        if self._uses_command:
             names.update(NO_VALUES)
-            names.update(of_command)
+            names.update(command_values)
         if self.condition.holds(names, (index, ordinal)):
             self.found = (index, ordinal)
             raise Found
@@ -267,7 +283,7 @@ class Search:
         """Return one command's values for the names that the condition uses."""
         kind, tag, slot = self.slots[ordinal]
         names: dict[str, Any] = {}
-        if not self._of_command:
+        if not self._uses_command:
             return names
         if self.condition.uses & MESSAGE_NAMES and kind == SlotType.COMMAND:
             names |= self._message_names(tag, slot)
@@ -275,18 +291,24 @@ class Search:
             names |= self._reply_names(next(self._answers))
         return names
 
-    def _message_names(self, tag: int, slot: memoryview) -> dict[str, Any]:
+    def _message_names(self, message_id: int, slot: memoryview) -> dict[str, Any]:
         *_, key_bytes, version = COMMAND.unpack_from(slot)
         body_at = COMMAND.size + key_bytes
         encoded_key, body = bytes(slot[COMMAND.size : body_at]), bytes(slot[body_at:])
-        if inner := inner_command(tag, version, body, self.machine.state.ids):
-            tag, version, encoded_key, body = inner.message_id, inner.version, inner.key, inner.body
-        route = self.machine.app.commands.get(tag)
+        # A request of leftfold's own, such as an import, may wrap the app's command.
+        if inner := inner_command(message_id, version, body, self.machine.state.ids):
+            message_id, version, encoded_key, body = (
+                inner.message_id,
+                inner.version,
+                inner.key,
+                inner.body,
+            )
+        route = self.machine.app.commands.get(message_id)
         if route is None:
             return {}
         try:
             key = self.machine.app.decode_key(route.actor.id, encoded_key)
-            message = self.machine.app.decode(tag, body, version)
+            message = self.machine.app.decode(message_id, body, version)
         except Exception:  # noqa: BLE001 - the machine answers BAD_REQUEST; there is no message.
             return {"actor": route.actor.name}
         if route.actor.is_keyless:
@@ -307,5 +329,5 @@ class Search:
         while True:
             slot = self.machine.unfinished[at]
             at += 1
-            if slot[4] == SlotType.REPLY:
+            if slot[4] == SlotType.REPLY:  # A slot's type follows the four bytes of its length.
                 yield bytes(self.machine.failures.explain(slot))
