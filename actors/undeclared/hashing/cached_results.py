@@ -16,6 +16,9 @@ The work has three parts, which are the sections of this module from the bottom 
 3. Judging keys. A key is stale if it is or holds something that may be a mutable part of the
    state.
 
+An object has an *owner* if an actor that is a graph holds it (ownership/owners.h). The records of
+other actors have none. An App's `Shapes` describe the classes that its state can hold.
+
 Neither a key that raises nor another thread can make a sweep fail.
 """
 
@@ -58,10 +61,10 @@ _apps = WeakSet[Shapes]()
 may have been another App's."""
 _unwatched: set[ref[Any]] = set()
 """The cached functions that no sweep has seen yet."""
-_held: list[object] = []
+_kept_alive: list[object] = []
 """The cachetools functions that the last transaction has made. They are kept alive until the next
 sweep, which can find their mappings only through them."""
-_keepers: dict[int, tuple[ref[Any], Lock | None]] = {}
+_emptied_whole: dict[int, tuple[ref[Any], Lock | None]] = {}
 """The caches that must be emptied whole, since they keep track of their entries, as for eviction.
 Maps the `id` of a cache's dict of entries to the cache and its lock."""
 
@@ -87,14 +90,15 @@ def sweep() -> None:
 
 def _is_stored(entries: Entries) -> bool:
     """Return whether a cache's dict is a part of the state, which is replicated and must not be
-    swept. A stored dict has a tracked class or an owner."""
-    return type(entries) is not entries.__class__ or _native.has_owner(entries)
+    swept. A stored dict has an owner, or a subclass that logs its writes and poses as its base."""
+    is_tracked = type(entries) is not entries.__class__
+    return is_tracked or _native.has_owner(entries)
 
 
 def _drop(entries: Entries, stale: set[int]) -> None:
     """Remove the entries whose keys have their `id` in `stale`."""
-    if id(entries) in _keepers:
-        _empty(*_keepers[id(entries)])
+    if id(entries) in _emptied_whole:
+        _empty(*_emptied_whole[id(entries)])
         return
     # The stale keys are new, and so lie near the end of the dict. Pop entries until all stale ones
     # are out, and then put the others back in their order.
@@ -108,8 +112,8 @@ def _drop(entries: Entries, stale: set[int]) -> None:
     entries.update(reversed(lasting))
 
 
-def _empty(keeper: ref[Any], lock: Lock | None) -> None:
-    cache: Any = keeper()
+def _empty(weak_cache: ref[Any], lock: Lock | None) -> None:
+    cache: Any = weak_cache()
     if type(cache) is kinds.CACHE:
         kinds.CACHE.cache_clear(cache)  # An attribute may hide the method.
         return
@@ -126,9 +130,10 @@ def _can_change(key: object) -> bool:
     for value in waiting:  # The list grows during the loop.
         try:
             parts = _fixed_parts_of(value)
-            if parts is None and _may_be_state(value):
-                return True
-            parts = _compared_parts_of(value) if parts is None else parts
+            if parts is None:
+                if _may_be_state(value):
+                    return True
+                parts = _compared_parts_of(value)
         except Exception:  # noqa: BLE001 - A field may be a property. To drop a result is safe.
             return True
         waiting += (part for part in parts if id(part) not in seen)
@@ -140,12 +145,16 @@ def _may_be_state(value: object) -> bool:
     """Return whether a mutable value is a part of the state, or could equal one."""
     cls: Any = type(value)
     if cls.__hash__ is None:
+        # An unhashable value, such as a list in a frozen record, is safe only as a module's
+        # constant.
         return not any(id(value) in app.names.constants for app in _apps)
     if not is_record(cls) and not _has_own_equality(cls):
+        # No other object can equal this one, so it matters only whether an actor holds it.
         _list_class(cls, _native.owned_state_classes)
         return _native.has_owner(value)
-    # The records of a tree have no owner. Nor has a new object that a cache holds, since the commit stores
-    # a copy, which `__eq__` lets find the key. Such a class is never listed, since the Apps may change.
+    # A missing owner proves nothing here. A stored record may have none. And if a cache holds a new
+    # object, the commit stores a copy, which equals the cached key. So any object that an App could
+    # store counts. The class is not listed for C, since the answer changes with the Apps.
     return _native.has_owner(value) or any(_can_store(app, value) for app in _apps)
 
 
@@ -220,7 +229,7 @@ def _watch_new_caches() -> None:
             _native.ask_for_sweep()
         else:
             _unwatched.discard(noted)
-    _held.clear()
+    _kept_alive.clear()
 
 
 def _watch_functools(function: Any) -> None:
@@ -229,7 +238,7 @@ def _watch_functools(function: Any) -> None:
     referents = reversed(gc.get_referents(function))
     entries = next(each for each in _dicts_among(referents) if each is not vars(function))
     if kinds.CACHE.cache_info(function).maxsize is not None:  # An attribute may hide the method.
-        _note_keeper(entries, function, None)
+        _note_emptied_whole(entries, function, None)
     _native.watch_keys(entries)
 
 
@@ -240,7 +249,7 @@ def _watch_cachetools(mapping: Any, lock: Lock | None) -> None:
         _native.watch_keys(cast(Entries, mapping))
         return
     for entries in _dicts_among(getattr(mapping, "__dict__", {}).values()):
-        _note_keeper(entries, mapping, lock)
+        _note_emptied_whole(entries, mapping, lock)
         _native.watch_keys(entries)
 
 
@@ -248,9 +257,9 @@ def _dicts_among(values: Iterable[Any]) -> list[Entries]:
     return [each for each in values if issubclass(type(each), dict)]
 
 
-def _note_keeper(entries: Entries, cache: object, lock: Lock | None) -> None:
-    forget = partial(_keepers.pop, id(entries))
-    _keepers[id(entries)] = ref(cache, forget), lock
+def _note_emptied_whole(entries: Entries, cache: object, lock: Lock | None) -> None:
+    forget = partial(_emptied_whole.pop, id(entries))
+    _emptied_whole[id(entries)] = ref(cache, forget), lock
 
 
 # Finding caches
@@ -269,16 +278,16 @@ def _note_if_cached(function: object) -> None:
     _unwatched.add(ref(function, _unwatched.discard))
     is_in_transaction = _native.ask_for_sweep()
     if is_in_transaction and type(function) is not kinds.CACHE:
-        _held.append(function)
+        _kept_alive.append(function)
 
 
 def call_on_return(code: CodeType, listener: Callable[[object], None]) -> None:
     """From now on, pass each result of a function to the listener. leftfold takes one tool id for that."""
     monitoring = sys.monitoring
     if not _listeners:
-        free = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
-        monitoring.use_tool_id(free, "leftfold")
-        monitoring.register_callback(free, monitoring.events.PY_RETURN, _on_return)
+        free_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
+        monitoring.use_tool_id(free_id, "leftfold")
+        monitoring.register_callback(free_id, monitoring.events.PY_RETURN, _on_return)
     _listeners[code] = listener
     tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) == "leftfold")
     monitoring.set_local_events(tool_id, code, monitoring.events.PY_RETURN)

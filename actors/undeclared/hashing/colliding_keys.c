@@ -47,6 +47,8 @@ static PyObject *probe_compare(PyObject *self, PyObject *stored, int Py_UNUSED(o
     if (stored == probe->key || probe->found == EQUAL_COLLISION)
         Py_RETURN_FALSE;
     int is_equal = PyObject_RichCompareBool(stored, probe->key, Py_EQ);
+    /* A collision is harmless if the keys differ and can never change. That is worth asking only while no worse
+     * collision has been found. */
     int may_be_harmless = !is_equal && probe->found <= FROZEN_COLLISION;
     if (is_equal > 0)
         probe->found = EQUAL_COLLISION;
@@ -74,8 +76,9 @@ enum collisions collisions_of(PyObject *container, PyObject *key, Py_hash_t hash
     new_probe->hash = hash;
     new_probe->found = NO_COLLISION;
     PyObject *wanted = (PyObject *)new_probe;
-    int has_failed = (PyDict_Check(container) ? PyDict_Contains(container, wanted) : PySet_Contains(container, wanted)) < 0;
-    enum collisions found = has_failed ? UNEQUAL_COLLISION : new_probe->found;
+    int lookup_result = PyDict_Check(container) ? PyDict_Contains(container, wanted) : PySet_Contains(container, wanted);
+    /* If a comparison has raised, the keys cannot be shown to be harmless. */
+    enum collisions found = lookup_result < 0 ? UNEQUAL_COLLISION : new_probe->found;
     PyErr_Clear();
     Py_DECREF(new_probe);
     return found;

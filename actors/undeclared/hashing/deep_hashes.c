@@ -19,9 +19,13 @@
 enum { MARKS = 1 << 24 };
 static uint8_t marks[KEY_MARKS_COUNT][MARKS / CHAR_BIT];
 
-void mark_keys(owner_id owner, enum key_mark mark) { marks[mark][owner % MARKS / CHAR_BIT] |= (uint8_t)(1 << owner % CHAR_BIT); }
+static uint8_t *byte_for(owner_id owner, enum key_mark mark) { return &marks[mark][(owner % MARKS) / CHAR_BIT]; }
 
-int may_have_keys(owner_id owner, enum key_mark mark) { return marks[mark][owner % MARKS / CHAR_BIT] >> owner % CHAR_BIT & 1; }
+static uint8_t bit_for(owner_id owner) { return (uint8_t)(1 << (owner % CHAR_BIT)); }
+
+void mark_keys(owner_id owner, enum key_mark mark) { *byte_for(owner, mark) |= bit_for(owner); }
+
+int may_have_keys(owner_id owner, enum key_mark mark) { return (*byte_for(owner, mark) & bit_for(owner)) != 0; }
 
 /* Decoys */
 
@@ -131,6 +135,8 @@ static PyObject *copy_with_decoys(PyObject *key)
     return new_copy;
 }
 
+/* Run the trial for one key, and mark its actor if the key is deep. A key that cannot be copied faithfully, or whose
+ * copy cannot be hashed, counts as deep. Returns 0 with an exception. */
 int try_hash(PyObject *key)
 {
     if (may_have_keys(owner_number(key), DEEP_KEYS))

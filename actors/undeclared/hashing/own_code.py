@@ -100,10 +100,10 @@ def _check_generated_hash(cls: Any) -> None:
     method = vars(cls).get("__hash__")
     is_generated = "__attrs_attrs__" in vars(cls) or "__pydantic_fields__" in vars(cls)
     if is_generated and type(method) is FunctionType and MARK not in method.__globals__:
-        names = method.__globals__ | {MARK: True, "hash": _native.hash}
+        checked_globals = method.__globals__ | {MARK: True, "hash": _native.hash}
         cls.__hash__ = FunctionType(
             method.__code__,
-            names,
+            checked_globals,
             argdefs=method.__defaults__,
             closure=method.__closure__,
             kwdefaults=method.__kwdefaults__,

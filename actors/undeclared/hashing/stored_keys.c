@@ -30,6 +30,9 @@
  * - After the handler, `may_misplace_key` is level 1 for each logged change, and `misplaced_key` is level 2.
  * - The commit calls `renew_note` for each change. Then comes the *adoption*, which makes the command's new objects
  *   part of the actor and gives them its owner number (adopt_graph.c). At its end, `note_hashes` notes their keys.
+ *
+ * A `struct change` is one write in the undo log, and its `owner` is the object or container that was written to. An
+ * *owner number* is something else: it tells which actor holds an object, and `is_actors` is true if any actor does.
  */
 #include "graph.h"
 
@@ -44,16 +47,17 @@ static int has_own_hash(PyObject *value)
  * could. */
 static int may_be_rehashed(PyObject *key) { return PyType_IS_GC(Py_TYPE(key)) && has_own_hash(key); }
 
-/* Undo a change that `log_uncounted` has logged, by taking it off the log's number of uncounted changes. Such a
- * change has its log in `at`. Nothing else needs undoing for `reused` and `reused_rehashed`, below. */
-static int undo_reuse(struct change *change)
+/* Undo a change that this file has logged. `log_uncounted` logs a change that does not count against the command's
+ * limit, and stores the log's address in the change's `at`. Undoing the change only lowers the log's number of such
+ * changes again. */
+static int undo_uncounted(struct change *change)
 {
     ((struct undo_log *)change->at)->uncounted--;
     return 1;
 }
 
 /* Undo `note_hash`. */
-static int forget_hash(struct change *change) { return undo_reuse(change) && set_note(change->owner, NULL); }
+static int forget_hash(struct change *change) { return undo_uncounted(change) && set_note(change->owner, NULL); }
 
 /* Record an object's current hash. With a `log`, a rollback removes the record again. Returns 0 with an exception.
  * An object whose `__hash__` raises gets no note, and that is no failure. */
@@ -76,18 +80,18 @@ static int note_hash(struct undo_log *log, PyObject *object)
     return new_address && set_note(attributes_of(object), new_address);
 }
 
-/* Return the noted object whose hash may change by a write to `owner`, or NULL. That is the owner itself, or the
+/* Return the noted object whose hash may change by a write to `written`, or NULL. That is `written` itself, or the
  * object whose __dict__ it is. The result is borrowed. */
-static PyObject *noted_for(PyObject *owner)
+static PyObject *noted_for(PyObject *written)
 {
-    PyObject *note = note_of(owner);
+    PyObject *note = note_of(written);
     if (!note || !PyLong_CheckExact(note))
         return NULL;
-    if (!PyDict_CheckExact(owner))
-        return owner;
-    /* A write to a constant dict fails the command anyway. Its note must not be read as an address: the note of a
-     * function's __dict__ is an owner number (bare_values.c). */
-    if (owner_number(owner) == CONSTANT)
+    if (!PyDict_CheckExact(written))
+        return written;
+    /* The __dict__ of a function has the owner number CONSTANT, and its note is no address (bare_values.c). Such a
+     * dict can be skipped, since a write to it fails the command anyway. */
+    if (owner_number(written) == CONSTANT)
         return NULL;
     PyObject *object = PyLong_AsVoidPtr(note);
     note = note_of(object); /* it has none if it was freed */
@@ -104,7 +108,7 @@ static int is_rehashed(PyObject *noted)
 
 /* These changes write nothing. They tell the commit that a noted object has been added as a key again.
  * `reused_rehashed` says that its hash differed from the note at that time. */
-static const struct change_kind reused = {.undo = undo_reuse}, reused_rehashed = {.undo = undo_reuse};
+static const struct change_kind reused = {.undo = undo_uncounted}, reused_rehashed = {.undo = undo_uncounted};
 
 /* Return how a key collides with the other keys of its container, under its noted hash if it has one. */
 static enum collisions find_collisions(PyObject *container, PyObject *key)
@@ -151,54 +155,83 @@ struct noting {
     int is_attribute; /* whether the visited value is inside an attribute of a noted object */
 };
 
+static int note_within(PyObject *value, void *context);
+
+/* Call `note_within` for the values in a noted object's __dict__, and then for whatever else the object refers to.
+ * Returns 0, or -1 with an exception. */
+static inline Py_ALWAYS_INLINE int note_attributes(PyObject *object, struct noting *inner)
+{
+    inner->is_attribute = 1;
+    PyObject *attributes = Py_TYPE(object)->tp_dictoffset ? attributes_of(object) : NULL, *attribute;
+    for (Py_ssize_t at = 0; attributes && PyDict_Next(attributes, &at, NULL, &attribute);)
+        if (note_within(attribute, inner))
+            return -1;
+    return Py_TYPE(object)->tp_traverse(object, note_within, inner);
+}
+
+/* Note one object of a key that a handler is adding. An existing note is kept, since the object may be stored
+ * elsewhere under that hash. The reuse is logged instead, so that `may_misplace_key` sees it. `inner` is the context
+ * for the object's attributes. Returns 0, or -1 with an exception. */
+static inline Py_ALWAYS_INLINE int note_for_handler(PyObject *object, struct noting *inner)
+{
+    if (note_of(object)) {
+        if (inner->is_attribute) /* Stopping at a noted attribute also ends the walk in a cycle. */
+            return 0;
+        const struct change_kind *kind = is_rehashed(object) ? &reused_rehashed : &reused;
+        return log_uncounted(inner->log, kind, object) ? 0 : -1;
+    }
+    if (!note_hash(inner->log, object))
+        return -1;
+    if (!note_of(object)) /* Hashing has raised, so the object's parts do not matter. */
+        return 0;
+    return note_attributes(object, inner);
+}
+
+/* Note one object of a key at the end of an adoption, when the keys are final. An outdated note is replaced, and the
+ * actor is marked if the key is deep. `inner` and the result are as for `note_for_handler`. */
+static inline Py_ALWAYS_INLINE int note_for_adoption(PyObject *object, struct noting *inner)
+{
+    /* Stopping at an attribute whose note is up to date also ends the walk in a cycle. */
+    if (note_of(object) && inner->is_attribute && !is_rehashed(object))
+        return 0;
+    /* Remove any old note first, so that a missing note afterwards shows that hashing has raised. */
+    set_note(object, NULL);
+    if (!note_hash(NULL, object))
+        return -1;
+    if (!note_of(object))
+        return 0;
+    /* `try_hash` hashes a copy, to find out whether the key is deep. */
+    if (is_actors(owner_number(object)) && !try_hash(object))
+        return -1;
+    return note_attributes(object, inner);
+}
+
 /* Record the hash of each object in a key. A hash may be made from the hashes of the object's attributes, so those
- * are noted too. This is a `visitproc`: it returns 0, or -1 with an exception. It has two modes:
- *
- * - With a log, a handler is adding the key. An existing note is kept, since the object may be stored elsewhere under
- *   that hash. The reuse is logged instead, so that `may_misplace_key` sees it.
- * - Without a log, an adoption is ending, and the keys are final. Outdated notes are replaced, and the actor is marked
- *   if the key is deep or has a frozenset whose members collide. */
+ * are noted too. This function finds the objects, and one of the two functions above notes each. It is a `visitproc`:
+ * it returns 0, or -1 with an exception. */
 static int note_within(PyObject *value, void *context)
 {
     struct noting *outer = context, inner = {outer->log, outer->depth + 1, outer->is_attribute};
+    int is_in_handler = outer->log != NULL;
+    int is_too_deep = outer->depth >= RECURSION_MAX;
     if (kind_of(value)) /* a plain value, such as an int or a str */
         return 0;
     /* What is too deep for the stack is left to the adoption. */
-    if (outer->depth >= RECURSION_MAX && outer->log)
+    if (is_too_deep && is_in_handler)
         return 0;
-    /* Tuples and frozensets get no note. Only the objects inside them do. */
-    if (PyFrozenSet_Check(value) && !outer->log)
+    /* The members of a frozenset may collide, like the keys of any other container. */
+    if (PyFrozenSet_Check(value) && !is_in_handler)
         PyFrozenSet_Type.tp_traverse(value, note_collisions_of_member, value);
+    /* Tuples and frozensets get no note. Only the objects inside them do. */
     if (PyTuple_Check(value) || PyFrozenSet_Check(value))
         return Py_TYPE(value)->tp_traverse(value, note_within, &inner);
     /* Only an object whose writes are tracked, and whose hash can change, needs a note. */
     if (!owner_number(value) || !has_own_hash(value))
         return 0;
     /* Queue a value that is too deep. `end_adoption` starts a new walk from it, with an empty stack. */
-    if (outer->depth >= RECURSION_MAX)
+    if (is_too_deep)
         return note_of(value) || note_after_adoption(value) ? 0 : -1;
-    /* Stopping at an attribute that is noted already also ends the walk in a cycle. */
-    if (note_of(value) && outer->is_attribute && (outer->log || !is_rehashed(value)))
-        return 0;
-    if (note_of(value) && outer->log)
-        return log_uncounted(outer->log, is_rehashed(value) ? &reused_rehashed : &reused, value) ? 0 : -1;
-    /* Remove any old note first. If there is no note afterwards, hashing has raised, and the parts do not matter. */
-    if (!outer->log)
-        set_note(value, NULL);
-    if (!note_hash(outer->log, value))
-        return -1;
-    if (!note_of(value))
-        return 0;
-    /* `try_hash` hashes a copy, to find out whether the key is deep. */
-    if (!outer->log && is_actors(owner_number(value)) && !try_hash(value))
-        return -1;
-    /* Go on to the values in the object's __dict__, and then to whatever else it refers to. */
-    inner.is_attribute = 1;
-    PyObject *attributes = Py_TYPE(value)->tp_dictoffset ? attributes_of(value) : NULL, *attribute;
-    for (Py_ssize_t at = 0; attributes && PyDict_Next(attributes, &at, NULL, &attribute);)
-        if (note_within(attribute, &inner))
-            return -1;
-    return Py_TYPE(value)->tp_traverse(value, note_within, &inner);
+    return is_in_handler ? note_for_handler(value, &inner) : note_for_adoption(value, &inner);
 }
 
 int note_hashes(PyObject *key) { return !note_within(key, &(struct noting){0}); }
@@ -249,6 +282,8 @@ int renew_note(const struct change *change)
     /* The write may have given the object new attributes, which need notes too. */
     return note_after_adoption(noted);
 }
+
+/* Level 2: finding the keys that a restart would store differently */
 
 /* Return a set that has a container's keys under the hashes with which they are stored. A dict will not do, since
  * its lookup accepts an identical key without comparing hashes. A set that is made from an exact dict takes over the
@@ -360,6 +395,9 @@ static int is_found_in(PyObject *container, PyObject *set, const struct object_m
 /* A `visitproc` that stops at the first member whose hash could change. */
 static int is_member_with_own_hash(PyObject *member, void *Py_UNUSED(unused)) { return may_be_rehashed(member); }
 
+/* Return the first key of a dict or a set that is not found under its hash, or equals another key. The result is
+ * borrowed, and NULL if there is none or with an exception. A key whose `__hash__` raises counts as misplaced. The set
+ * of stored hashes is built only once a key needs it, since most keys have a hash that cannot change. */
 PyObject *misplaced_key(PyObject *container)
 {
     if (PyAnySet_Check(container) && !PySet_Type.tp_traverse(container, is_member_with_own_hash, NULL))

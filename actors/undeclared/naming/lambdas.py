@@ -43,9 +43,13 @@ def is_same_lambda(name: str, other: str) -> bool:
     The texts must be equal. A release may move a lambda within its module, or move its scope to
     another module, but not both.
     """
-    (module, _, path), (other_module, _, other_path) = name.partition(":"), other.partition(":")
-    text, other_text = path.partition(" ")[2], other_path.partition(" ")[2]
-    return bool(text) and text == other_text and (module == other_module or path == other_path)
+    module, _, path = name.partition(":")
+    other_module, _, other_path = other.partition(":")
+    _, _, text = path.partition(" ")
+    _, _, other_text = other_path.partition(" ")
+    if not text or text != other_text:
+        return False
+    return module == other_module or path == other_path
 
 
 def parsed(source: str | bytes) -> ast.Module:
@@ -89,5 +93,9 @@ def _span(node: ast.expr) -> Span:
 def _text_of(code: CodeType, texts: dict[Span, str]) -> str | None:
     """Return the source of a lambda, or None. It is found through the position of the return
     instruction, which is that of the lambda's body."""
-    spans = (span for span in reversed([*code.co_positions()]) if span in texts)
-    return texts.get(next(spans, ())) if code.co_name == "<lambda>" else None
+    if code.co_name != "<lambda>":
+        return None
+    for span in reversed([*code.co_positions()]):
+        if span in texts:
+            return texts[span]
+    return None

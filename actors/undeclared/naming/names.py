@@ -20,6 +20,9 @@ the name of its *template*, which stands for its code without its variables (sto
 
 `name_of` leads from an object to its name, and `find` leads back within one build. `heir_of` leads
 from another build's name to this build's object.
+
+`Names` first collects the modules and their classes. It then has three sections: the names of
+constants, the names of lambdas and inner functions, and the lookups in both directions.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -55,7 +58,9 @@ CODE = (type, FunctionType, BuiltinFunctionType)
 SENTINELS = (object, sentinel)
 SCALARS = (type(None), bool, int, float, str, bytes)
 MISSING: Any = object()
+"""The result of a lookup that finds nothing."""
 ITEM = "[...]"
+"""The end of the name of a constant to which no lasting path leads."""
 NUMBER = re.compile(r" #\d+$")
 """The suffix that tells apart kept functions of the same name (`kept_functions`)."""
 ADVANCING = (count, Random)
@@ -96,8 +101,9 @@ class Names:
         """The results of `find`. NoneType is entered in advance, since it can be the inferred
         factory of a defaultdict, and its module does not export it."""
         self._instances: list[tuple[str, object]] = []
-        self._listed: list[tuple[str, object]] = []
-        """The possible constants inside of containers. `_instances` has the other ones."""
+        """The possible constants outside of containers, each as (name, object)."""
+        self._instances_in_containers: list[tuple[str, object]] = []
+        """The possible constants inside of containers, in the same form."""
         self._add_modules({base.__module__ for cls in actors for base in cls.__mro__})
         self.functions = functions_kept_by(self.modules.values(), is_own)
 
@@ -120,6 +126,7 @@ class Names:
                 yield str(value.__module__)
                 if cls is FunctionType:
                     self._add_defaults(f"{module}:a default of {prefix}{name}", value)
+                # Enter a class only where it is defined, and not where it is imported or aliased.
                 if isinstance(value, type) and written_name(value) == f"{module}:{prefix}{name}":
                     self.declare(value)
                     yield from (base.__module__ for base in value.__mro__)
@@ -130,12 +137,14 @@ class Names:
                 self._add_items(f"{module}:{prefix}{name}", value)
 
     def _add_defaults(self, name: str, function: FunctionType) -> None:
+        """Note the counters and generators among a function's defaults, so that storing one is
+        refused by name (ADVANCING)."""
         defaults = *(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()
         self._instances += ((name, each) for each in defaults if type(each) in ADVANCING)
 
     def _add_items(self, name: str, registry: object) -> None:
         for path, item in items_in(registry, _equals_only_itself):
-            self._listed.append((name + (path or ITEM), item))
+            self._instances_in_containers.append((name + (path or ITEM), item))
             if path:
                 self._found[name + path] = item
 
@@ -166,7 +175,8 @@ class Names:
         the rest.
         """
         found: dict[int, tuple[str | Holder, object]] = {}
-        listed = sorted(self._listed, key=lambda each: (each[0].endswith(ITEM), _by_home(each)))
+        # An object keeps the first of its names, so the best names come first.
+        listed = sorted(self._instances_in_containers, key=_by_path_and_home)
         for name, value in (*sorted(self._instances, key=_by_home), *listed):
             cls = type(value)
             is_plain = (
@@ -189,7 +199,8 @@ class Names:
         )
         added = self.paths.constants.copy()
         for address, (name, _) in self.constants.items():
-            if not str(name).endswith(ITEM):  # Stored graphs use these names already.
+            # A constant that could be stored without paths keeps its name, since snapshots have it.
+            if not str(name).endswith(ITEM):
                 added.pop(address, None)
         self.constants.update(added)
         values = [value for _, value in added.values()]
@@ -197,6 +208,7 @@ class Names:
         return values
 
     def _name_of_constant(self, value: object) -> str:
+        """Return the name of a constant. Raises TypeError if the constant cannot be stored."""
         name, _ = self.constants[id(value)]
         if isinstance(name, Holder):
             return name.path_of(value) or ""
@@ -210,7 +222,7 @@ class Names:
                 f"{name.partition(':')[2]} equals only itself, and a restart would not find it: keep "
                 "it in a dict under a str, name it at the top of the module, or give its class an __eq__"
             )
-        if self.paths is not None:  # No handler can change what it holds.
+        if self.paths is not None:  # In such a build, no handler can change a module's objects.
             return name
         # In a build without paths, a handler could change the parts, so they must be immutable.
         parts = [*getattr(value, "__dict__", {}).values()]
@@ -249,6 +261,8 @@ class Names:
         return found
 
     def _name_of_inner(self, function: FunctionType) -> str:
+        """Return the name of a lambda's or an inner function's code, or raise TypeError. A function
+        with variables has no such name, since only its template is stored by name."""
         if TEMPLATE_MARK in vars(function):
             return self._name_of_template(function)
         has_variables = function.__closure__ or function.__defaults__ or function.__kwdefaults__
@@ -277,23 +291,31 @@ class Names:
 
     @cached_property
     def _assigning_closures(self) -> set[CodeType]:
+        """The code of the closures that assign a variable of their surroundings. A rollback could
+        not undo that, so they cannot be stored."""
         closures = (code for code in self.inner_functions if code.co_freevars)
         return {code for code in closures if assigns_any(code, {*code.co_freevars})}
 
     def _template(self, name: str) -> object:
         """Make the template of the closures with this name, or return MISSING."""
-        found = {
-            known + variables_of(code, has_defaults=has_defaults): (code, module, has_defaults)
+        # A template's name depends on whether the function has defaults, which its code does not
+        # show, so both names are listed. Code without variables is a closure only with defaults.
+        templates = {
+            code_name + variables_of(code, has_defaults=has_defaults): (code, module, has_defaults)
             for code, names in self.inner_functions.items()
-            for module, known in names.items()
+            for module, code_name in names.items()
             for has_defaults in ((False, True) if code.co_freevars else (True,))
             if code not in self._assigning_closures
         }
-        moved = [known for known in found if "<lambda>" in known and is_same_lambda(known, name)]
-        heirs = [name] if name in found else moved
+        moved_lambdas = [
+            candidate
+            for candidate in templates
+            if "<lambda>" in candidate and is_same_lambda(candidate, name)
+        ]
+        heirs = [name] if name in templates else moved_lambdas
         if len(heirs) != 1:
             return MISSING
-        code, module, has_defaults = found[heirs[0]]
+        code, module, has_defaults = templates[heirs[0]]
         return new_template(code, vars(self.modules[module]), has_defaults=has_defaults)
 
     @cached_property
@@ -319,25 +341,32 @@ class Names:
 
     def _inner_function(self, numbered: str) -> object:
         """Return the function that a module keeps under this name, or else a new one with its
-        code."""
+        code. The name may end in a number, as `kept_functions` gives it."""
         name = NUMBER.sub("", numbered)
         functions = {
-            known: (code, module)
+            code_name: (code, module)
             for code, names in self.inner_functions.items()
-            for module, known in names.items()
+            for module, code_name in names.items()
             if not code.co_freevars
         }
-        heirs = [known for known in functions if is_same_lambda(known, name)]
-        at_home = [known for known in heirs if known.partition(":")[0] == name.partition(":")[0]]
-        # Prefer the exact name, then the same lambda in the same module, and then the same lambda
-        # elsewhere. Without a single match, the name may be that of a closure.
-        heirs = [name] if name in functions else at_home[:1] or heirs
-        if len(heirs) != 1:
+        same_lambdas = [candidate for candidate in functions if is_same_lambda(candidate, name)]
+        in_same_module = [
+            candidate for candidate in same_lambdas if _module_in(candidate) == _module_in(name)
+        ]
+        if name in functions:
+            heir = name
+        elif in_same_module:
+            heir = in_same_module[0]
+        elif len(same_lambdas) == 1:
+            heir = same_lambdas[0]
+        else:  # The name may be that of a closure.
             return self._template(name)
-        wanted = heirs[0] + numbered.removeprefix(name)
-        kept = (function for function, known in self.kept_functions.items() if known == wanted)
-        code, module = functions[heirs[0]]
-        return next(kept, None) or FunctionType(code, vars(self.modules[module]))
+        number_suffix = numbered.removeprefix(name)
+        for function, kept_name in self.kept_functions.items():
+            if kept_name == heir + number_suffix:
+                return function
+        code, module = functions[heir]
+        return FunctionType(code, vars(self.modules[module]))
 
     # From objects to names, and back
 
@@ -355,11 +384,13 @@ class Names:
                 f"this {type(value).__qualname__} cannot be stored: create it at the top of a module "
                 "that the app imports, or use an enum"
             )
-        elif self.find(name := written_name(value)) is not value:
-            raise TypeError(
-                f"{value.__qualname__} cannot be stored, since its name does not lead to it: define "
-                "it at the top of its module"
-            )
+        else:
+            name = written_name(value)
+            if self.find(name) is not value:
+                raise TypeError(
+                    f"{value.__qualname__} cannot be stored, since its name does not lead to it: define "
+                    "it at the top of its module"
+                )
         self._names[id(value)] = name, value
         return name
 
@@ -412,33 +443,49 @@ class Names:
         """
         name = self._after_renames(name, former)
         module, _, path = name.partition(":")
-        # The process may still have such a module, with the classes of the build that is leaving.
+        # If the release has dropped the module, the process may still have it, and `find` would
+        # then return an object of the former build.
         is_dropped = former is not None and module in former.modules and module not in self.modules
-        if not is_dropped and (found := self.find(name)) is not MISSING:
-            return found  # The searches below visit every class.
-        namesakes = self._called({path}) or self._with_alias(path)
-        namesakes = namesakes or self._before_rename(name, former)
-        is_lost = not namesakes and (is_dropped or self.find(name) is MISSING)
-        if is_lost and former and len(heirs := self._before_move(name, former)) == 1:
-            return heirs[0]
-        found = (
-            MISSING if is_dropped and namesakes and name not in self.classes else self.find(name)
+        if not is_dropped:
+            found = self.find(name)
+            if found is not MISSING:
+                return found  # Case 1. The searches below visit every class.
+        namesakes = (
+            self._called({path}) or self._with_alias(path) or self._before_rename(name, former)
         )
-        if found is not MISSING or len(namesakes) != 1:
-            return found
-        return MISSING if former and namesakes[0] in former.classes else self.classes[namesakes[0]]
+        is_lost = not namesakes and (is_dropped or self.find(name) is MISSING)
+        if is_lost and former:
+            moved = self._before_move(name, former)
+            if len(moved) == 1:
+                return moved[0]  # Case 2.
+        prefers_namesake = is_dropped and namesakes and name not in self.classes
+        if not prefers_namesake:
+            found = self.find(name)
+            if found is not MISSING:
+                return found  # Case 3.
+        if len(namesakes) != 1:
+            return MISSING
+        (namesake,) = namesakes
+        if former and namesake in former.classes:
+            return MISSING
+        return self.classes[namesake]  # Case 4.
 
     def _after_renames(self, name: str, former: Names | None) -> str:
         """Return the name of a class, or of its member, once declared renames are applied or undone."""
         leaving = former.renames if former else Renames()
         module, _, path = name.partition(":")
-        is_own = former is None or module in former.modules
-        if not (is_own and (self.renames.classes or leaving.classes)):
+        is_of_app = former is None or module in former.modules
+        if not is_of_app:
+            return name
+        if not self.renames.classes and not leaving.classes:
             return name
         present = {cls.__name__ for cls in self.classes.values()}
         steps = (self.renames.class_name(step, leaving, present) for step in path.split("."))
         renamed = f"{module}:{'.'.join(steps)}"
-        return name if former is None and self.find(name) is not MISSING else renamed
+        # Without the former build, a name that leads to something may well be a library's.
+        if former is None and self.find(name) is not MISSING:
+            return name
+        return renamed
 
     def _called(self, paths: set[str]) -> list[str]:
         """The classes with one of these names, in any module. leftfold's own keep their names."""
@@ -467,7 +514,10 @@ class Names:
     def _before_move(self, name: str, former: Names) -> list[object]:
         """Return the candidates for a function or a constant that the `former` build has moved, and
         still imports in its old module."""
-        value, path = former.stored_under(name), name.partition(":")[2]
+        value = former.stored_under(name)
+        _, _, path = name.partition(":")
+        # In each module where the former build had the value under this name, take what this build
+        # has under the name. Several modules may give the same object, which counts once.
         heirs = (
             vars(module).get(path, MISSING)
             for key, module in self.modules.items()
@@ -489,8 +539,9 @@ def written_name(code: Any) -> str:
 
 
 def is_inner_function(value: object) -> bool:
-    """Return whether a value is an inner function or a lambda. A stored one is marked as bare, and
-    so is recognized even if a handler renames it."""
+    """Return whether a value is an inner function or a lambda. A handler may change a function's
+    `__qualname__`, so a stored one is also recognized by the guard on its attributes
+    (tracking/bare_values.c)."""
     if type(value) is not FunctionType:
         return False
     return "<" in value.__qualname__ or _native.is_kept_bare(value)
@@ -506,4 +557,14 @@ def _equals_only_itself(value: object) -> bool:
 def _by_home(constant: tuple[str, object]) -> tuple[bool, str]:
     """Return a sort key that puts first the names in the module of the constant's own class."""
     name, value = constant
-    return name.partition(":")[0] != type(value).__module__, name
+    return _module_in(name) != type(value).__module__, name
+
+
+def _by_path_and_home(constant: tuple[str, object]) -> tuple[bool, tuple[bool, str]]:
+    """Return a sort key like `_by_home`, which puts last the names without a lasting path."""
+    name, _ = constant
+    return name.endswith(ITEM), _by_home(constant)
+
+
+def _module_in(name: str) -> str:
+    return name.partition(":")[0]

@@ -14,6 +14,10 @@ therefore give the same names.
 A module may hold a table of a million rows. So the search handles all parts of a container at once,
 and keeps only the container's path, in a `Holder`. A constant's own path is written out when it is
 needed.
+
+The *parts* of an object are the values directly inside it: its items, its attributes, or the
+members of a module or a class. `Paths` first searches (`_search`), and later follows a stored path
+back to its object (`find`). The functions below it list the parts of each kind of object, for both.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -75,6 +79,7 @@ class Holder:
     @cached_property
     def _indexes(self) -> dict[int, int]:
         """The index of each part, by its `id`. If a part occurs twice, the first index wins."""
+        # A later entry of a dict overwrites an earlier one, so the parts are entered backward.
         last = len(self.values) - 1
         return dict(zip(map(id, reversed(self.values)), range(last, -1, -1), strict=True))
 
@@ -96,8 +101,9 @@ class Paths:
         self._holders: list[Holder] = []
         self._entered = set[int]()
         """The `id` of each object whose parts have been given a holder."""
-        self._are_named: dict[type, bool] = {}
-        self._indexes: dict[int, dict[str, object]] = {}
+        self._verdicts_by_class: dict[type, bool] = {}
+        """The cache of `_may_be_constant`."""
+        self._values_by_step: dict[int, dict[str, object]] = {}
         """For each mapping that `_step` has entered, by `id`: its values by step, as "['herb']"."""
         # `modules` lists a module after the modules that import it. Reversing the order names a
         # table after the module that defines it, and not after one that only imports it.
@@ -109,11 +115,13 @@ class Paths:
         self._search(self._roots)
 
     def _search(self, roots: list[Holder]) -> None:
-        """Name the constants level by level. Positional holders wait until no other is left."""
+        """Name the constants level by level. A holder is *lasting* if its paths have no position.
+        Positional holders wait until no lasting one is left."""
         lasting, positional = roots, list[Holder]()
         while lasting or positional:
-            level, lasting = lasting, []
-            if not level:
+            if lasting:
+                level, lasting = lasting, []
+            else:
                 level, positional = positional, []
             self._holders += level
             # All parts of a level are named before any is entered. A part is *passable* if a path
@@ -121,37 +129,44 @@ class Paths:
             passages = [(holder, self._name_parts(holder)) for holder in level]
             for holder, passable in passages:
                 for inner in self._inner_holders(holder, passable):
-                    (positional if inner.has_position else lasting).append(inner)
+                    if inner.has_position:
+                        positional.append(inner)
+                    else:
+                        lasting.append(inner)
 
     def _name_parts(self, holder: Holder) -> list[Any]:
         """Name the constants among a holder's parts, and return the parts that may hold further ones."""
-        named, containers = self._sorted_out(holder.values)
-        new = [each for each in named if id(each) not in self.constants]
-        self.constants.update(zip(map(id, new), zip(repeat(holder), new), strict=True))
-        return containers + new if containers and new else containers or new
+        instances, containers = self._instances_and_containers(holder.values)
+        unnamed = [instance for instance in instances if id(instance) not in self.constants]
+        # This does `self.constants[id(instance)] = holder, instance` for each, at the speed of C.
+        entries = zip(repeat(holder), unnamed)
+        self.constants.update(zip(map(id, unnamed), entries, strict=True))
+        if containers and unnamed:
+            return containers + unnamed
+        return containers or unnamed  # Either list may be huge, so it is not copied needlessly.
 
-    def _sorted_out(self, values: Sequence[Any]) -> tuple[list[Any], list[Any]]:
+    def _instances_and_containers(self, values: Sequence[Any]) -> tuple[list[Any], list[Any]]:
         """Return the instances that may be constants, and the containers."""
         try:
             classes = {*map(type, values)}
         except Exception:  # noqa: BLE001 (a metaclass may refuse to hash its class)
             values = [each for each in values if type(type(each)).__hash__ is type.__hash__]
             classes = {*map(type, values)}
-        named = {cls for cls in classes if self._is_named(cls)}
+        named = {cls for cls in classes if self._may_be_constant(cls)}
         containers = {cls for cls in classes - named if _is_container(cls)}
         return _of_classes(values, named, classes), _of_classes(values, containers, classes)
 
-    def _is_named(self, cls: type) -> bool:
+    def _may_be_constant(self, cls: type) -> bool:
         """Tell whether the instances of a class may be constants. A leaf, or a tuple without field
         names, is stored by value, and an enum's member has a name of its own."""
-        if cls not in self._are_named:
+        if cls not in self._verdicts_by_class:
             is_own = not (kinds.is_compiled(cls) or issubclass(cls, type)) and self._is_own(cls)
             if issubclass(cls, tuple):
                 is_object = is_own and has_named_items(cls)
             else:
                 is_object = is_own and is_plain(cls) and not is_actor_class(cls)
-            self._are_named[cls] = is_object or cls in (object, sentinel)
-        return self._are_named[cls]
+            self._verdicts_by_class[cls] = is_object or cls in (object, sentinel)
+        return self._verdicts_by_class[cls]
 
     def _inner_holders(self, holder: Holder, passable: list[Any]) -> Iterator[Holder]:
         """Yield the holders of the next level, for those `passable` parts of `holder` that the
@@ -173,8 +188,13 @@ class Paths:
         for _ in range(LOOKAHEAD_MAX):
             if not level:
                 return False
-            named, level = self._sorted_out(gc.get_referents(*level))
-            if named and (are_few or not all(map(self.constants.__contains__, map(id, named)))):
+            instances, level = self._instances_and_containers(gc.get_referents(*level))
+            if not instances:
+                continue
+            if are_few:
+                return True
+            are_all_named = all(map(self.constants.__contains__, map(id, instances)))
+            if not are_all_named:
                 return True
         return True
 
@@ -234,11 +254,15 @@ class Paths:
             if position and int(position[1]) < len(value):
                 return value[int(position[1])], path[position.end() :]
         if issubclass(type(value), MAPPINGS):
-            if id(value) not in self._indexes:
-                self._indexes[id(value)] = {f"[{key_text(k)}]": v for k, v in _entries_of(value)}
+            if id(value) not in self._values_by_step:
+                self._values_by_step[id(value)] = {
+                    f"[{key_text(key)}]": item for key, item in _entries_of(value)
+                }
+            values_by_step = self._values_by_step[id(value)]
             # A key's text may itself contain "]", so try each one as the end of the step.
             for bracket in re.finditer(r"\]", path):
-                if (item := self._indexes[id(value)].get(path[: bracket.end()])) is not None:
+                item = values_by_step.get(path[: bracket.end()])
+                if item is not None:
                     return item, path[bracket.end() :]
         return None, ""
 
@@ -291,14 +315,16 @@ def _attribute_of(value: Any, name: str) -> object:
     `keys()`, `values()`, or a default argument such as `__init__(policy)`."""
     if name in ("keys()", "values()"):
         entries = _entries_of(value) if issubclass(type(value), MAPPINGS) else []
-        # Each entry is (key, value), and the comparison gives the index 0 or 1.
-        return [entry[name == "values()"] for entry in entries]
+        if name == "keys()":
+            return [key for key, _ in entries]
+        return [item for _, item in entries]
     if issubclass(type(value), type):
-        members = value._member_map_ if issubclass(value, Enum) else {}
-        own = _members_of_class(value)
-        return members.get(name) or (own | _defaults_in(own)).get(name)
+        enum_members = value._member_map_ if issubclass(value, Enum) else {}
+        class_members = _members_of_class(value)
+        return enum_members.get(name) or (class_members | _defaults_in(class_members)).get(name)
     if issubclass(type(value), ModuleType):
-        return vars(value).get(name) if "(" not in name else _defaults_in(vars(value)).get(name)
+        is_default_argument = "(" in name
+        return _defaults_in(vars(value)).get(name) if is_default_argument else vars(value).get(name)
     return attributes_in(value).get(name)
 
 
@@ -327,7 +353,10 @@ def _scope(prefix: str, members: Any) -> Holder:
 def _members_of_class(cls: type) -> dict[str, object]:
     """Return a class's members, with the defaults of a record's fields in place of their slots."""
     members = vars(cls)
-    if is_actor_class(cls):  # Each actor gets a copy of a default that has no other name.
+    # The defaults of an actor's fields get no path. Each actor then gets a copy of such a default,
+    # unless another path makes it a constant. The methods from attrs have them as default
+    # arguments.
+    if is_actor_class(cls):
         return {key: each for key, each in members.items() if not is_from_attrs(each)}
     return members | dict(field_defaults_in(members))
 
@@ -345,9 +374,11 @@ def field_defaults_in(namespace: Mapping[str, Any]) -> Iterator[tuple[str, objec
 
 
 def _scopes_of_class(name: str, cls: type) -> Iterator[tuple[str, Any]]:
+    """Yield (prefix of the paths, namespace) for a class, and for each member of an enum."""
     yield f"{name}.", _members_of_class(cls)
-    for key, member in cls._member_map_.items() if issubclass(cls, Enum) else ():
-        yield f"{name}.{key}.", vars(member)
+    if issubclass(cls, Enum):
+        for key, member in cls._member_map_.items():
+            yield f"{name}.{key}.", vars(member)
 
 
 def _defaults_in(members: Any) -> dict[str, object]:

@@ -62,7 +62,12 @@ def functions_kept_by(
     modules: Iterable[ModuleType], is_own: Callable[[object], bool]
 ) -> list[FunctionType]:
     """Return the app's own functions that the modules hold at any depth. Their order is the same
-    in each process."""
+    in each process.
+
+    The search is breadth first. It enters closures and defaults, the app's classes, and *holders*:
+    containers, wrappers such as a `partial`, and instances of the app's classes. The functions in
+    sets come last, so that the order of a set cannot affect the position of any other function.
+    """
     waiting = [
         member
         for module in modules
@@ -84,11 +89,14 @@ def functions_kept_by(
             found.append(value)
             waiting += value.__closure__, value.__defaults__, value.__kwdefaults__
         elif issubclass(cls, type):
-            waiting += vars(value).values() if is_own(value) else ()
+            if is_own(value):
+                waiting += vars(value).values()
         elif issubclass(cls, set | frozenset):  # Its order may depend on addresses.
             in_sets += (each for each in gc.get_referents(value) if type(each) is FunctionType)
         elif is_holder[id(cls)]:
-            # The collector visits a list or a tuple backward, so a new last item would renumber the rest.
+            # `gc.get_referents` gives the items of a list or a tuple backward. A release that
+            # appended a function would then change the positions of the others, by which names.py
+            # numbers them.
             parts = value if cls is list or cls is tuple else gc.get_referents(value)
             waiting += filter(gc.is_tracked, parts)
     return [*filter(is_own, dict.fromkeys((*found, *in_sets)))]

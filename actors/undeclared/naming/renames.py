@@ -9,6 +9,9 @@ the former name, as after `git revert`. Merely deleting the declaration undoes n
 A declaration also says that earlier builds stored the attribute, so a rollback keeps it even if the
 earlier class sets it only indirectly, as with `setattr`. An attribute that is listed under its own
 name, as in `{"Sensor.unit": "unit"}`, says only that.
+
+Below, the *leaving* build is the one that has stored the objects, and `self` has the renames of the
+build that takes them over. In a rollback, the leaving build is the newer one.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -70,23 +73,26 @@ class Renames:
             if "__actor__" in vars(cls) and name in self.classes.values():
                 raise DefinitionError(f'{name} is an actor: rename it with was="..." on the class')
             in_use = [name] if name in self.classes else []
-            if renamed := self._of_class(cls):
-                in_use += (f"{name}.{old}" for old in renamed if old in _attributes_of(cls))
-            for each in in_use:
+            in_use += (f"{name}.{old}" for old in self._of_class(cls) if old in _attributes_of(cls))
+            if in_use:
                 raise DefinitionError(
-                    f"{each} is a former name in `renamed`, but the app still has it: give it "
+                    f"{in_use[0]} is a former name in `renamed`, but the app still has it: give it "
                     "another name, or take it off the list"
                 )
 
     def mark_records(self, classes: Iterable[type]) -> None:
-        """Record the renamed fields of records as `Was` does, since a schema may describe them."""
+        """Give each record class the former names of its renamed fields, as the annotation `Was`
+        would. A record may be stored by its schema, whose decoder looks only at `__former_names__`.
+        That maps each field to its former names."""
         for cls in classes:
             fields = _fields_of(cls) if self.attributes else ()
-            former: dict[str, tuple[str, ...]] = vars(cls).get("__former_names__", {})
-            for old, new in self._of_class(cls).items() if fields else ():
-                if new in fields and old not in former.get(new, ()):
-                    former = former | {new: (old, *former.get(new, ()))}
-                    cast(Any, cls).__former_names__ = former
+            former_names: dict[str, tuple[str, ...]] = vars(cls).get("__former_names__", {})
+            if not fields:
+                continue
+            for old, new in self._of_class(cls).items():
+                if new in fields and old not in former_names.get(new, ()):
+                    former_names = former_names | {new: (old, *former_names.get(new, ()))}
+                    cast(Any, cls).__former_names__ = former_names
                     Renamer.is_needed = True
 
     def class_name(self, stored: str, leaving: Renames, present: Collection[str]) -> str:
@@ -94,6 +100,7 @@ class Renames:
         the names of this build's classes."""
         if stored in present:
             return stored
+        # Apply this build's rename, or else undo one of the leaving build's.
         earlier = (old for old, new in leaving.classes.items() if new == stored and old in present)
         return self.classes.get(stored) or next(earlier, stored)
 
@@ -104,37 +111,42 @@ class Renames:
         names in this build's class `cls`. Attributes that keep their names are left out.
 
         `is_older` tells whether this build is known to be the older one."""
-        own = self._of_class(cls)
-        applied = leaving._of_class(former) if former else {}
-        # First apply the renames that only this build declares. The loop then undoes the renames
-        # that only the leaving build declares, if this build is older or has reverted them. It
-        # undoes no others.
-        names = {old: new for old, new in own.items() if old not in applied}
-        # A missing declaration alone proves nothing: a later build may have tidied it away.
-        for old, new in applied.items():
+        own_renames = self._of_class(cls)
+        leaving_renames = leaving._of_class(former) if former else {}
+        # First apply the renames that only this build declares.
+        names = {old: new for old, new in own_renames.items() if old not in leaving_renames}
+        # Then undo the renames that only the leaving build declares, but only if this build is
+        # older or has reverted them. A later build may simply have deleted a declaration that it no
+        # longer needs, and must keep the new name.
+        for old, new in leaving_renames.items():
             assert former is not None
-            known = _attributes_of(cls)
-            if old in own or new in own or new in known:
+            own_attributes = _attributes_of(cls)
+            if old in own_renames or new in own_renames or new in own_attributes:
                 continue
             # The rename counts as reverted if the leaving build's class named the new attribute,
             # this class does not, and the App does not declare its values as dropped.
-            was_named = new in _attributes_of(former)
-            is_reverted = was_named and not self.is_discarded(cls, new)
-            if old in known and (is_older or is_reverted):
+            former_had_new = new in _attributes_of(former)
+            is_reverted = former_had_new and not self.is_discarded(cls, new)
+            if old in own_attributes and (is_older or is_reverted):
                 names[new] = old
-            elif is_older and (cls.__dictoffset__ or not was_named):
+            elif is_older and (cls.__dictoffset__ or not former_had_new):
+                # The older class does not name the attribute, but may set it indirectly.
                 names.setdefault(new, old)
         return names
 
     def handed_back(self, cls: type, former: type, leaving: Renames) -> frozenset[str]:
-        """Return the attributes that the objects of `cls` keep, whether or not that class names
-        them. Only the `leaving` build lists them for its class `former`, so it says that builds
-        like this one store them."""
+        """Return the attributes that the objects of `cls` keep, even if that class does not name
+        them.
+
+        These are the former names that the `leaving` build declares for its class `former`, and
+        this build does not. By declaring a former name, the leaving build says that earlier builds,
+        such as this one, store an attribute of that name.
+        """
         names = leaving._former_names(former) - self._former_names(cls)
         return frozenset(name for name in names if not self.is_discarded(cls, name))
 
     def _former_names(self, cls: type) -> set[str]:
-        """Return the attributes of a class and of its bases that are the keys of declarations."""
+        """Return the attributes of a class and of its bases that `renamed` has as its keys."""
         owners = {base.__name__ for base in cls.__mro__}
         return {*self._of_class(cls), *(name for owner, name in self.unchanged if owner in owners)}
 

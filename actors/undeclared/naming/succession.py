@@ -22,7 +22,9 @@ since a stored copy would have gained that attribute too.
 4. Otherwise there is no heir, and a `Fate` says why.
 
 A *table* is a container in a module, such as `PRICES`. A *leaf* is a value that is stored whole,
-such as a Decimal (storable/leaves.py).
+such as a Decimal (storable/leaves.py). A *sentinel* is a bare `object()` or `sentinel`, which has
+no content to compare. A *rollback* is an operator's return to an earlier build, and the `new` build
+is then the earlier one.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -95,8 +97,9 @@ class Succession:
             return namesake
         # Try the constant's other paths. If a release changes `CURRENT = PRICES["2026"]` to
         # `CURRENT = PRICES["2027"]`, then what was stored as `CURRENT` is still `PRICES["2026"]`.
-        for other in self._old.paths.paths_of(constant) if self._old.paths else ():
-            heir = self._new_constant(other)
+        other_paths = self._old.paths.paths_of(constant) if self._old.paths else ()
+        for path in other_paths:
+            heir = self._new_constant(path)
             if heir is not MISSING and self._has_same_content(constant, heir):
                 return heir
         if namesake is MISSING:
@@ -108,8 +111,11 @@ class Succession:
         another module."""
         new = self._new
         found = new.heir_of(name, self._old)
-        if id(found) in new.constants or new.paths is None:
-            return found if id(found) in new.constants else MISSING
+        if id(found) in new.constants:
+            return found
+        if new.paths is None:
+            return MISSING
+        # Try the same path in every module. The result counts only if all lead to one constant.
         path = name.partition(":")[2]
         moved = (new.paths.find(f"{module}:{path}") for module in new.modules)
         heirs = {id(each): each for each in moved if id(each) in new.constants}
@@ -117,8 +123,10 @@ class Succession:
 
     def changed_names(self) -> list[str]:
         """List the names of all constants whose content has changed, whether or not they are stored."""
+        if not self._new.paths:
+            return []
         names: list[str] = []
-        for _, constant in self._old.constants.values() if self._new.paths else ():
+        for _, constant in self._old.constants.values():
             with suppress(TypeError):  # It cannot be stored.
                 names.append(self._old.name_of(constant))
         constants = (name for name in names if self.constant_named(name) is not MISSING)
@@ -136,8 +144,10 @@ class Succession:
         holder, _ = self._old.constants[id(constant)]
         if isinstance(holder, Holder) and holder.has_position:
             return False
+        # `constants` has either the constant's name, or the `Holder` that knows its path.
         names = [holder] if isinstance(holder, str) else []
-        names += self._old.paths.paths_of(constant, with_positions=False) if self._old.paths else ()
+        if self._old.paths:
+            names += self._old.paths.paths_of(constant, with_positions=False)
         listed = [entry for build in self._followers for entry in build.followed]
         return any(self._covers(entry, name) for entry in listed for name in names)
 
@@ -149,11 +159,14 @@ class Succession:
             return True
         paths = self._old.paths or self._new.paths
         assert paths is not None
-        for other in self._old.modules.keys() | self._new.modules.keys():
-            table = entry.removeprefix(f"{other}.")
-            if table != entry and _begins_with(path, table):
-                found = paths.find(f"{other}:{table}")
-                if found is not None and found is paths.find(f"{module}:{table}"):
+        # The entry "orders.PRICES" also covers `catalog:PRICES['tea']`, if both modules have the
+        # very same table. An entry does not show where its module's name ends, so try each module.
+        for entry_module in self._old.modules.keys() | self._new.modules.keys():
+            table_path = entry.removeprefix(f"{entry_module}.")
+            is_in_module = table_path != entry
+            if is_in_module and _begins_with(path, table_path):
+                table = paths.find(f"{entry_module}:{table_path}")
+                if table is not None and table is paths.find(f"{module}:{table_path}"):
                     return True
         return False
 
@@ -178,87 +191,103 @@ class Succession:
 
     # Comparing
 
-    def _has_same_content(self, old: object, new: object) -> bool:
+    def _has_same_content(self, old_root: object, new_root: object) -> bool:
         """Compare two objects and all that they lead to, breadth first. Each pair of parts is
         compared once, so cycles end."""
-        waiting: list[Pair] = [(old, new)]
-        seen = {(id(old), id(new))}
-        for was, now in waiting:  # The list grows, and keeps the ids in use.
-            is_inner_constant = was is not old and id(was) in self._old.constants
-            if is_inner_constant and self._follows_to(was, now):
+        waiting: list[Pair] = [(old_root, new_root)]
+        seen = {(id(old_root), id(new_root))}
+        for old_value, new_value in waiting:  # The list grows, and keeps the ids in use.
+            is_inner_constant = old_value is not old_root and id(old_value) in self._old.constants
+            if is_inner_constant and self._follows_to(old_value, new_value):
                 continue
-            pairs = self._pairs_inside(was, now)
+            pairs = self._pairs_inside(old_value, new_value)
             if pairs is None:
                 return False
-            for pair in pairs:
-                if (ids := (id(pair[0]), id(pair[1]))) not in seen:
+            for old_part, new_part in pairs:
+                ids = id(old_part), id(new_part)
+                if ids not in seen:
                     seen.add(ids)
-                    waiting.append(pair)
+                    waiting.append((old_part, new_part))
         return True
 
-    def _follows_to(self, was: object, now: object) -> bool:
-        """Tell whether the constant `was` is followed, and its name now leads to `now`. A change
-        inside it then does not count as a change of the constant that holds it."""
-        return self._is_followed(was) and self._new_constant(self._old.name_of(was)) is now
+    def _follows_to(self, old_value: object, new_value: object) -> bool:
+        """Tell whether the constant `old_value` is followed, and its name now leads to
+        `new_value`. A change inside the constant then does not count as a change of the constant
+        that holds it."""
+        if not self._is_followed(old_value):
+            return False
+        return self._new_constant(self._old.name_of(old_value)) is new_value
 
-    def _pairs_inside(self, was: Any, now: Any) -> Iterable[Pair] | None:
+    def _pairs_inside(self, old_value: Any, new_value: Any) -> Iterable[Pair] | None:
         """Compare two objects shallowly. Returns None if they differ, and otherwise the pairs of
-        their parts that remain to be compared."""
-        cls = type(was)
-        if cls in SCALARS:
-            return () if type(now) is cls and repr(was) == repr(now) else None
+        their parts that remain to be compared. So `()` means that they are equal."""
+        cls = type(old_value)
+        if cls in SCALARS:  # Unlike `==`, `repr` tells 0.0 from -0.0, and finds NaN equal to NaN.
+            return () if type(new_value) is cls and repr(old_value) == repr(new_value) else None
         if issubclass(cls, type):
-            return () if issubclass(type(now), type) and self._is_same_class(was, now) else None
-        if not self._is_same_class(_plain_class(was), _plain_class(now)):
+            is_class = issubclass(type(new_value), type)
+            return () if is_class and self._is_same_class(old_value, new_value) else None
+        if not self._is_same_class(_plain_class(old_value), _plain_class(new_value)):
             return None
         if issubclass(cls, Enum):
-            return () if was._name_ == now._name_ else None
+            return () if old_value._name_ == new_value._name_ else None
         if issubclass(cls, FunctionType | BuiltinFunctionType | ModuleType):
-            return () if was.__name__ == now.__name__ else None
+            return () if old_value.__name__ == new_value.__name__ else None
         if issubclass(cls, set | frozenset):
-            return () if self._have_same_members(was, now) else None
+            return () if self._have_same_members(old_value, new_value) else None
         if leaf := leaf_of(cls):
-            return _leaf_pairs(leaf.parts, was, now)
+            return _leaf_pairs(leaf.parts, old_value, new_value)
         if _is_value_of_library(cls, self._old):
-            return () if _are_equal(was, now) else None
-        items, new_items = [*_items_of(was)], [*_items_of(now)]
-        if has_named_items(cls) and self._old.is_own(cls):  # It may gain fields.
-            items = new_items = []
-        attributes, new_attributes = _attributes_of(was, self._old), _attributes_of(now, self._new)
-        if len(items) != len(new_items) or not attributes.keys() <= new_attributes.keys():
+            return () if _are_equal(old_value, new_value) else None
+        old_items, new_items = [*_items_of(old_value)], [*_items_of(new_value)]
+        # The app's NamedTuple may gain fields, so its items are compared by name, as attributes.
+        if has_named_items(cls) and self._old.is_own(cls):
+            old_items = new_items = []
+        old_attributes = _attributes_of(old_value, self._old)
+        new_attributes = _attributes_of(new_value, self._new)
+        if len(old_items) != len(new_items) or not old_attributes.keys() <= new_attributes.keys():
             return None
-        named = ((part, new_attributes[name]) for name, part in attributes.items())
-        return *zip(items, new_items, strict=True), *named
+        attribute_pairs = ((part, new_attributes[name]) for name, part in old_attributes.items())
+        return *zip(old_items, new_items, strict=True), *attribute_pairs
 
-    def _is_same_class(self, was: type, now: type) -> bool:
-        if was.__qualname__ == now.__qualname__:
+    def _is_same_class(self, old_class: type, new_class: type) -> bool:
+        if old_class.__qualname__ == new_class.__qualname__:
             return True
-        return self._new.heir_of(f"{was.__module__}:{was.__qualname__}", self._old) is now
+        old_name = f"{old_class.__module__}:{old_class.__qualname__}"
+        return self._new.heir_of(old_name, self._old) is new_class
 
-    def _have_same_members(self, was: Any, now: Any) -> bool:
+    def _have_same_members(self, old_value: Any, new_value: Any) -> bool:
         """Compare two sets. Scalars are compared by equality. Any other member may be of a class
         that differs between the builds, so it is tried against each such member of the new set."""
-        plain, new_plain = ({each for each in one if type(each) in SCALARS} for one in (was, now))
-        others = [each for each in now if type(each) not in SCALARS]
-        rest = (each for each in was if type(each) not in SCALARS)
-        is_alike = len(was) == len(now) and plain == new_plain
-        return is_alike and all(any(self._is_same_member(a, b) for b in others) for a in rest)
+        old_scalars = {member for member in old_value if type(member) in SCALARS}
+        new_scalars = {member for member in new_value if type(member) in SCALARS}
+        new_objects = [member for member in new_value if type(member) not in SCALARS]
+        old_objects = (member for member in old_value if type(member) not in SCALARS)
+        if len(old_value) != len(new_value) or old_scalars != new_scalars:
+            return False
+        return all(
+            any(self._is_same_member(old_object, new_object) for new_object in new_objects)
+            for old_object in old_objects
+        )
 
-    def _is_same_member(self, was: object, now: object) -> bool:
+    def _is_same_member(self, old_value: object, new_value: object) -> bool:
         """Compare two members of sets. A constant is compared by name, since it may lead back to
         its set."""
-        if id(was) in self._old.constants:
-            return self._new_constant(self._old.name_of(was)) is now
+        if id(old_value) in self._old.constants:
+            return self._new_constant(self._old.name_of(old_value)) is new_value
         # An object that equals only itself is matched by its class alone.
-        if type(was).__eq__ is object.__eq__ and not isinstance(was, Enum):
-            return self._is_same_class(type(was), type(now))
-        return self._has_same_content(was, now)
+        if type(old_value).__eq__ is object.__eq__ and not isinstance(old_value, Enum):
+            return self._is_same_class(type(old_value), type(new_value))
+        return self._has_same_content(old_value, new_value)
 
 
 def _begins_with(path: str, beginning: str) -> bool:
     """Tell whether a path begins with these whole steps, as `A.b` does with `A`, unlike `AB`."""
-    beginning = beginning.replace('"', "'")
-    return path.startswith(beginning) and path[len(beginning) :][:1] in ("", ".", "[", "(")
+    beginning = beginning.replace('"', "'")  # A path writes its keys with single quotes.
+    if not path.startswith(beginning):
+        return False
+    next_character = path.removeprefix(beginning)[:1]
+    return next_character in ("", ".", "[", "(")
 
 
 def _plain_class(value: object) -> type:
@@ -275,21 +304,23 @@ def _is_value_of_library(cls: type, names: Names) -> bool:
     return is_library and cls.__eq__ is not object.__eq__ and cls.__hash__ is not None
 
 
-def _are_equal(was: object, now: object) -> bool:
+def _are_equal(old_value: object, new_value: object) -> bool:
     try:
-        return bool(was == now)
+        return bool(old_value == new_value)
     except Exception:  # noqa: BLE001 (amounts in two currencies may refuse a comparison)
         return False
 
 
-def _leaf_pairs(parts_of: Any, was: object, now: object) -> Iterable[Pair] | None:
+def _leaf_pairs(parts_of: Any, old_value: object, new_value: object) -> Iterable[Pair] | None:
     try:
-        return [(repr(parts_of(was)), repr(parts_of(now)))]
+        return [(repr(parts_of(old_value)), repr(parts_of(new_value)))]
     except TypeError:  # It could not be stored.
-        return () if was == now else None
+        return () if old_value == new_value else None
 
 
 def _items_of(value: Any) -> Iterator[object]:
+    """Yield the contents of a value apart from its attributes, in a fixed order. A mapping gives
+    its keys and values alternately."""
     cls = type(value)
     if issubclass(cls, MAPPINGS):
         entries = dict.items(value) if issubclass(cls, dict) else value.items()

@@ -28,7 +28,10 @@
  * The static functions return 1 to continue the walk, and 0 to end it because of a conflict or an exception.
  *
  * A *location* is a field, or an item or a key of a container, and a *shape* is a type as C checks it
- * (declared/shape.h). An *owner number* tells which actor holds an object (owners.h).
+ * (declared/shape.h). An *owner number* tells which actor holds an object (owners.h), and a new object has none. A
+ * value is *undeclared* if no annotation names its class. A value has an *identity* if all references to it still lead
+ * to one object after a restart, as with a list, and unlike a tuple. The commit *converts* a value that cannot be stored
+ * as it is, such as an `itertools.count`, which it replaces by a *stand-in* (storable/stand_ins.py).
  *
  * The walk goes through these functions, from the outside in:
  *
@@ -46,7 +49,15 @@
 #include "stopwatch.h"
 
 enum purpose { GLANCE, VERDICT, SURVEY, BORDER };
-enum conflict { TWO_ACTORS, TWO_TYPES, PAST_HOOK, SHARED_DICT, REHASHED, CHANGED_CONSTANT }; /* as in conflicts.py */
+/* The kinds of conflict, in the same order as in conflicts.py, which words their errors. */
+enum conflict {
+    TWO_ACTORS,       /* two actors hold one object */
+    TWO_TYPES,        /* two locations give one object different shapes */
+    PAST_HOOK,        /* a second reference would let a write bypass a guarded location's hook or validator */
+    SHARED_DICT,      /* an object's __dict__ is also stored elsewhere */
+    REHASHED,         /* a key's hash has changed, or the key now equals another */
+    CHANGED_CONSTANT, /* the command has written to an object that is stored without its attributes */
+};
 /* A location whose shape has none of these flags cannot hold a conflict, and needs no visit. */
 enum { MAY_CONFLICT = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED };
 /* The `number` of an entry in `seen` is the index of the object's step, shifted left by STEP_SHIFT. The lowest bit
@@ -76,7 +87,7 @@ struct conflict_search {
     PyObject *buffers;      /* a list of (buffer, owner), or NULL */
     struct moves moves;     /* what a glance at several actors collects for moves.c */
     const struct change *change; /* the change that a glance is looking at */
-    struct object_map seen; /* the objects met so far: under an owner if that actor holds them, and under 0 if any does */
+    struct object_map seen; /* the objects met so far; see `remember` */
 };
 
 static PyObject *describe_conflict; /* `error_for` in conflicts.py */
@@ -117,7 +128,9 @@ static int add_step(struct conflict_search *self, const struct shape *shape, PyO
     return 1;
 }
 
-/* Enter an object into `seen`, with the index of the step that the caller is about to add for it. */
+/* Enter an object into `seen`, with the index of the step that the caller is about to add for it. An entry under an
+ * actor's owner number serves to find a second reference within that actor. An entry under the owner 0 is common to
+ * all actors, and serves to find an object that two of them hold. */
 static int remember(struct conflict_search *self, PyObject *object, owner_id owner)
 {
     struct mapped *entry = map_object(&self->seen, object, owner, NULL);
@@ -133,12 +146,17 @@ static const struct step *step_of(const struct conflict_search *self, const stru
  * for moves.c, since its former actor may still hold it. */
 static int check_one_actor(struct conflict_search *self, const struct shape *shape, PyObject *object)
 {
-    if (!self->has_several_actors || (shape->traits & (IS_UNDECLARED | IS_CHANGELESS)) != IS_UNDECLARED)
+    if (!self->has_several_actors)
         return 1;
-    if (self->purpose == GLANCE && is_actors(owner_number(object)) && !map_object(&self->moves.moved, object, self->here.owner, shape))
+    if (!(shape->traits & IS_UNDECLARED) || shape->traits & IS_CHANGELESS)
+        return 1;
+    int is_moved = self->purpose == GLANCE && is_actors(owner_number(object));
+    if (is_moved && !map_object(&self->moves.moved, object, self->here.owner, shape))
         return 0;
-    const struct mapped *other = find_object(&self->seen, object, 0, NULL);
-    return other ? conflict(self, TWO_ACTORS, object, step_of(self, other)) : remember(self, object, 0);
+    const struct mapped *in_other_actor = find_object(&self->seen, object, 0, NULL);
+    if (in_other_actor)
+        return conflict(self, TWO_ACTORS, object, step_of(self, in_other_actor));
+    return remember(self, object, 0);
 }
 
 static char OWN_DICT; /* the tag of a seen dict that is the __dict__ of the object of its step */
@@ -158,11 +176,12 @@ static int check_own_dict(struct conflict_search *self, PyObject *object)
     /* A new object has taken a dict that an actor holds already. The verdict has to find out where. */
     if (self->purpose == GLANCE && is_actors(owner_number(dict)) && !is_actors(owner_number(object)))
         return conflict(self, SHARED_DICT, object, NULL);
-    /* `other`: the dict was seen as the __dict__ of an object. `placed`: it was seen as the value of a location. */
-    const struct mapped *other = find_object(&self->seen, dict, self->here.owner, &OWN_DICT);
-    const struct mapped *placed = find_object(&self->seen, dict, self->here.owner, NULL);
-    if (other || (placed && !may_hold_attributes(step_of(self, placed)->shape)))
-        return conflict(self, SHARED_DICT, object, step_of(self, other ? other : placed));
+    const struct mapped *seen_as_attributes = find_object(&self->seen, dict, self->here.owner, &OWN_DICT);
+    if (seen_as_attributes)
+        return conflict(self, SHARED_DICT, object, step_of(self, seen_as_attributes));
+    const struct mapped *seen_in_location = find_object(&self->seen, dict, self->here.owner, NULL);
+    if (seen_in_location && !may_hold_attributes(step_of(self, seen_in_location)->shape))
+        return conflict(self, SHARED_DICT, object, step_of(self, seen_in_location));
     struct mapped *entry = map_object(&self->seen, dict, self->here.owner, &OWN_DICT);
     if (entry)
         entry->number = self->count << STEP_SHIFT;
@@ -182,29 +201,40 @@ static int search_again(struct conflict_search *self, const struct shape *shape,
     return is_guarded ? conflict(self, PAST_HOOK, object, first) : 1;
 }
 
+/* Return whether an object that an actor holds already is stored with this shape. An instance always has the shape of
+ * its class. A container has the shape with which it is tracked, and a __dict__ counts as an undeclared dict. */
+static int is_stored_with(const struct shape *shape, PyObject *object)
+{
+    if (shape->kind == OBJECT || has_shape(shape, object))
+        return 1;
+    return is_attributes_as(shape, object) && stores_more_kinds();
+}
+
 /* Check an object that has an identity, and queue it if the walk meets it for the first time. `object` is what the
  * location holds, and `value` is what the commit will store. They differ if the object has to be converted. */
 static int search_object(struct conflict_search *self, const struct shape *shape, PyObject *object, PyObject *value)
 {
     /* The actor held this object before the command, so only the new reference to it needs a check. */
     if (self->purpose == GLANCE && owner_number(object) == self->here.owner) {
-        int is_same_type = object == value && (shape->kind == OBJECT || has_shape(shape, object));
-        is_same_type = is_same_type || (object == value && is_attributes_as(shape, object) && stores_more_kinds());
+        int is_same_type = object == value && is_stored_with(shape, object);
         return is_same_type && !self->here.is_guarded ? 1 : conflict(self, TWO_TYPES, object, NULL);
     }
+    /* `search_value` has skipped the adopted objects that are undeclared. Any other adopted object is suspect. */
     if (self->purpose == BORDER && owner_number(object))
         return conflict(self, TWO_TYPES, object, NULL);
     /* One reference is from the object's location, and one from this walk. An object without others cannot be met
-     * again. */
+     * again, so the walks of a single actor need not remember it. */
     int has_one_reference = Py_REFCNT(object) <= 2 && !self->here.may_repeat;
     if (has_one_reference && (self->purpose == SURVEY || self->purpose == BORDER))
         return add_step(self, shape, value);
-    const struct mapped *entry = PyDict_Check(object) ? find_object(&self->seen, object, self->here.owner, &OWN_DICT) : NULL;
-    if (entry && !may_hold_attributes(shape))
-        return conflict(self, SHARED_DICT, step_of(self, entry)->value, step_of(self, entry));
-    entry = find_object(&self->seen, object, self->here.owner, NULL);
-    if (entry)
-        return search_again(self, shape, object, entry);
+    const struct mapped *seen_as_attributes = PyDict_Check(object) ? find_object(&self->seen, object, self->here.owner, &OWN_DICT) : NULL;
+    if (seen_as_attributes && !may_hold_attributes(shape)) {
+        const struct step *holder = step_of(self, seen_as_attributes);
+        return conflict(self, SHARED_DICT, holder->value, holder);
+    }
+    const struct mapped *seen_in_location = find_object(&self->seen, object, self->here.owner, NULL);
+    if (seen_in_location)
+        return search_again(self, shape, object, seen_in_location);
     /* A dict that has an owner but no tracked class is, or was, the __dict__ of an object. */
     if (self->purpose == GLANCE && shape->kind == DICT && is_actors(owner_number(object)) && !is_tracked(object))
         return conflict(self, SHARED_DICT, object, NULL);
@@ -222,9 +252,13 @@ static int search_shaped(struct conflict_search *self, const struct shape *shape
 {
     if (shape->kind == LEAF)
         return 1;
+    /* A glance begins at a written value, and has not passed the fields above it. So it goes by the shapes, which tell
+     * whether such a value may be guarded. */
     if (self->purpose == GLANCE)
         self->here.is_guarded = shape->traits & IS_GUARDED || (shape->undeclared_dict && shape->undeclared_dict->traits & IS_GUARDED);
-    if (object == value ? has_identity(shape) : is_mutable_container(object) || has_stand_in(object))
+    int is_converted = object != value;
+    int keeps_identity = is_converted ? is_mutable_container(object) || has_stand_in(object) : has_identity(shape);
+    if (keeps_identity)
         return search_object(self, shape, object, value);
     return add_step(self, shape, value);
 }
@@ -248,19 +282,22 @@ static int may_conflict(const struct shape *location, PyObject *value) { return 
 static int search_value(struct conflict_search *self, const struct shape *location, PyObject *value)
 {
     const struct shape *shape = shape_for(location, value);
-    if (self->purpose == SURVEY && (location->undeclared_shapes || (shape && !is_declared_in(location, shape))))
+    int is_undeclared_location = location->undeclared_shapes != NULL;
+    /* A tree does not store classes, so it can hold only the very class that a location declares. */
+    if (self->purpose == SURVEY && (is_undeclared_location || (shape && !is_declared_in(location, shape))))
         return conflict(self, TWO_TYPES, value, NULL);
     /* copy_stages.c has checked this object already, so the walk does not enter it. */
     if (self->purpose == BORDER && shape && shape->traits & IS_UNDECLARED && owner_number(value))
-        return !self->here.is_guarded || conflict(self, PAST_HOOK, value, NULL);
+        return self->here.is_guarded ? conflict(self, PAST_HOOK, value, NULL) : 1;
     if (shape)
         return search_shaped(self, shape, value, value);
-    if (location->undeclared_shapes && is_buffer(value))
+    /* The value has no shape in this location. It matters only if it is a buffer, or is converted to a value with parts. */
+    if (is_undeclared_location && is_buffer(value))
         return search_buffer(self, value);
-    int has_parts = location->undeclared_shapes ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
+    int has_parts = is_undeclared_location ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
     if (!has_parts)
         return 1;
-    PyObject *new_converted = location->undeclared_shapes ? new_stand_in(value) : convert_value(location, value);
+    PyObject *new_converted = is_undeclared_location ? new_stand_in(value) : convert_value(location, value);
     if (!new_converted) /* it was written to an object that has left the state since */
         return ignore_wrong_value();
     shape = shape_for(location, new_converted);
@@ -276,9 +313,10 @@ static int search_part(void *context, const struct shape *location, PyObject *va
     if (!may_conflict(location, value))
         return 1;
     int was_guarded = self->here.is_guarded;
-    if (field && !self->here.depth)
+    if (field && self->here.depth == 0) /* a field of the actor itself */
         self->here.root = field->name;
-    self->here.is_guarded |= field && field->is_guarded;
+    if (field && field->is_guarded)
+        self->here.is_guarded = 1;
     int done = search_value(self, location, value);
     self->here.is_guarded = was_guarded;
     return done;
@@ -288,12 +326,17 @@ static int search_part(void *context, const struct shape *location, PyObject *va
 static int check_hashes(struct conflict_search *self, const struct shape *shape, PyObject *container)
 {
     int has_keys = shape->traits & HAS_ENTRIES || shape->kind == DICT || shape->kind == SET || shape->kind == FROZENSET;
-    if (self->purpose == SURVEY || !has_keys || !(shape->kind == OBJECT || shape->parts[0].shape->flags & MAY_CONFLICT))
+    if (self->purpose == SURVEY || !has_keys)
+        return 1;
+    /* An object that derives from dict may have any keys. For a container, `parts[0]` is the location of its keys. */
+    int may_keys_change = shape->kind == OBJECT || shape->parts[0].shape->flags & MAY_CONFLICT;
+    if (!may_keys_change)
         return 1;
     PyObject *key = misplaced_key(container);
     return key ? conflict(self, REHASHED, key, &self->here) : !PyErr_Occurred();
 }
 
+/* Return whether the declared types of a value's parts rule out any conflict inside it. */
 static int holds_only_leaves(const struct shape *shape)
 {
     for (Py_ssize_t at = 0; at < shape->count; at++)
@@ -302,7 +345,8 @@ static int holds_only_leaves(const struct shape *shape)
     return !(shape->traits & IS_UNDECLARED);
 }
 
-/* The answer of a glance does not depend on the order, so it need not sort a set. */
+/* Call `search_part` for each part of a value. `visit_parts_of` sorts the members of a set, so that all replicas
+ * report the same conflict first. A glance reports none, and saves that work. */
 static int search_parts(struct conflict_search *self, const struct shape *shape, PyObject *value)
 {
     if (self->purpose != GLANCE || shape->kind != SET)
@@ -324,7 +368,9 @@ static int take_steps(struct conflict_search *self)
         PyObject *value = self->here.value;
         if (self->purpose == SURVEY && self->here.depth > DEPTH_MAX)
             return conflict(self, TWO_TYPES, value, NULL);
-        if (!holds_only_leaves(shape) && !(check_hashes(self, shape, value) && search_parts(self, shape, value)))
+        if (holds_only_leaves(shape))
+            continue;
+        if (!check_hashes(self, shape, value) || !search_parts(self, shape, value))
             return 0;
     }
     return 1;
@@ -372,22 +418,24 @@ int fail_for_constant(PyObject *object, PyObject *name)
 
 /* The glance */
 
-int search_written(struct conflict_search *conflict_search, const struct shape *declared, PyObject *value)
+/* Glance at one value that the current change has written to a location with the shape `declared`. */
+int search_written(struct conflict_search *self, const struct shape *declared, PyObject *value)
 {
     if (!may_conflict(declared, value))
         return 1;
-    const struct change *change = conflict_search->change;
+    const struct change *change = self->change;
     /* A value that this actor did not hold may be moving here from another touched actor. moves.c gets the value,
-     * and the object to which it was written. */
-    int may_be_move = conflict_search->has_several_actors && value != change->key && owner_number(value) != conflict_search->here.owner;
-    if (may_be_move && !map_object(&conflict_search->moves.locations, value, conflict_search->here.owner, change->owner))
+     * and the object to which it was written. It finds the keys in the log by itself. */
+    int may_be_move = self->has_several_actors && value != change->key && owner_number(value) != self->here.owner;
+    if (may_be_move && !map_object(&self->moves.locations, value, self->here.owner, change->owner))
         return 0;
-    return search_value(conflict_search, declared, value);
+    return search_value(self, declared, value);
 }
 
-int search_inside(struct conflict_search *conflict_search, const struct shape *shape, PyObject *object)
+/* Glance at all that an object holds, after the command has replaced its __dict__. */
+int search_inside(struct conflict_search *self, const struct shape *shape, PyObject *object)
 {
-    return check_own_dict(conflict_search, object) && add_step(conflict_search, shape, object);
+    return check_own_dict(self, object) && add_step(self, shape, object);
 }
 
 /* Glance at what one change has written. The change's own `check` function finds the written values, and passes them
@@ -397,6 +445,7 @@ static int search_change(struct conflict_search *self, struct undo_log *log, str
     if (may_misplace_key(&change))
         return conflict(self, REHASHED, NULL, NULL);
     self->here = (struct step){.owner = owner_number(change.owner), .depth = 1};
+    /* Skip a write that needs no check, such as that of an int, and a write to anything but a part of a graph. */
     if (!change.is_pending || !is_actors(self->here.owner))
         return 1;
     struct check check = {.log = log, .conflict_search = self};
@@ -415,20 +464,31 @@ static int list_brought(struct conflict_search *self)
     return 1;
 }
 
+/* Run the glance over the logged changes and the touched actors. Returns 1 if there is certainly no conflict, 0 if the
+ * verdict has to decide, and -1 with an exception. */
 int is_free_of_conflicts(struct undo_log *log, PyObject *const *instances, size_t count)
 {
     struct conflict_search self = {.purpose = GLANCE, .has_several_actors = count > 1};
     int done = 1;
     for (size_t at = 0; done && at < log->count; at++)
         done = search_change(&self, log, log->changes[at]);
-    for (size_t at = 0; done && at < count; at++)
-        /* A tree has no number by which to recognize its changes, so all of it is walked, under a temporary number. */
-        if (!is_actors(owner_number(instances[at])))
-            done = search_actor(&self, NULL, class_shape(log, Py_TYPE(instances[at])), instances[at], OWNER_MAX + 1 + (owner_id)at);
+    /* A tree has no number by which to recognize its changes, so all of it is walked, under a temporary number. */
+    for (size_t at = 0; done && at < count; at++) {
+        PyObject *instance = instances[at];
+        if (is_actors(owner_number(instance)))
+            continue;
+        owner_id temporary_owner = OWNER_MAX + 1 + (owner_id)at;
+        done = search_actor(&self, NULL, class_shape(log, Py_TYPE(instance)), instance, temporary_owner);
+    }
     done = done && are_buffers_apart(&self);
-    done = done && (!self.moves.moved.count || list_brought(&self));
-    end_search(&self); /* moves.c would take the walk's references for those of the former actor */
-    done = done && (!self.moves.moved.count || have_left_their_actors(&self.moves, log));
+    /* If objects have moved between actors, moves.c counts references to prove that their former actors have dropped
+     * them. The walk has to end before that, or its own references would look like those of a former actor. */
+    int has_moves = self.moves.moved.count > 0;
+    if (done && has_moves)
+        done = list_brought(&self);
+    end_search(&self);
+    if (done && has_moves)
+        done = have_left_their_actors(&self.moves, log);
     if (self.has_several_actors) {
         free_objects(&self.moves.moved);
         free_objects(&self.moves.brought);

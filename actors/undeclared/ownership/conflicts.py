@@ -28,7 +28,8 @@ def error_for(number: int, culprit: object, first: Found, second: Found) -> Wron
 def _text(conflict: Conflict, culprit: object, first: Found, second: Found) -> str:
     kind = culprit.__class__.__name__
     if conflict is Conflict.CHANGED_CONSTANT:
-        name = f"the attribute {first[1]}" if type(first[1]) is str else "an attribute"
+        _, attribute = first
+        name = f"the attribute {attribute}" if type(attribute) is str else "an attribute"
         return (
             f"the command has set {name} of an object that is stored without its attributes, such as "
             "one at the top of a module or a subclass of str: keep what changes in an actor"

@@ -22,6 +22,10 @@
  *
  * The proof for one receiver has four steps: `list_parcel` tags the parcel, `explain_parcel` and `explain_log` count
  * the explained references, and `is_any_moved_object_reached` follows the unexplained ones.
+ *
+ * The input is a `struct moves` (graph.h), with three maps. `moved` has the objects that another actor held before the
+ * command. `brought` has all values that are new to their receiver, which make up the parcels. `locations` has each
+ * written value, tagged with the object or container to which it was written.
  */
 #include "graph.h"
 #include "used_items.h"
@@ -45,17 +49,17 @@ struct proof {
     size_t depth; /* of the recursion in `explain` */
 };
 
-static int has(const struct proof *self, PyObject *object, const void *tag) { return find_object(&self->objects, object, 0, tag) != NULL; }
+static int has_tag(const struct proof *self, PyObject *object, const void *tag) { return find_object(&self->objects, object, 0, tag) != NULL; }
 
 /* Give an object a tag, and count the new entry's own reference as explained. Returns 1 if the entry is new, 0 if it
  * was there, and -1 with an exception. */
-static int add(struct proof *self, PyObject *object, const void *tag)
+static int add_tag(struct proof *self, PyObject *object, const void *tag)
 {
-    if (has(self, object, tag))
+    if (has_tag(self, object, tag))
         return 0;
     if (!map_object(&self->objects, object, 0, tag))
         return -1;
-    if (tag != &COUNTED && add(self, object, &COUNTED) < 0)
+    if (tag != &COUNTED && add_tag(self, object, &COUNTED) < 0)
         return -1;
     find_object(&self->objects, object, 0, &COUNTED)->number++;
     return 1;
@@ -75,11 +79,11 @@ static int explain(PyObject *object, void *context)
     struct proof *self = context;
     if (!object || !PyObject_IS_GC(object) || PyType_Check(object))
         return 0;
-    if (add(self, object, &COUNTED) < 0)
+    if (add_tag(self, object, &COUNTED) < 0)
         return -1;
     struct mapped *entry = find_object(&self->objects, object, 0, &COUNTED);
     entry->number++;
-    int is_freed = (Py_ssize_t)entry->number == Py_REFCNT(object) && !has(self, object, &IN_ANY_PARCEL);
+    int is_freed = (Py_ssize_t)entry->number == Py_REFCNT(object) && !has_tag(self, object, &IN_ANY_PARCEL);
     /* What the receiver's own objects refer to is counted in `explain_parcel`, by the written locations. */
     if (!is_freed || self->depth == RECURSION_MAX || owner_number(object) == self->receiver)
         return 0;
@@ -93,23 +97,30 @@ static int explain(PyObject *object, void *context)
  * object to the same container, so only the first call for each pair counts. */
 static int explain_once(struct proof *self, PyObject *object, const PyObject *container, int count)
 {
-    int result = has(self, object, &IN_PARCEL) ? add(self, object, container) : 0;
-    for (int at = 0; result > 0 && at < count; at++)
-        result = explain(object, self) < 0 ? -1 : 1;
-    return result >= 0;
+    int result = has_tag(self, object, &IN_PARCEL) ? add_tag(self, object, container) : 0;
+    if (result < 0)
+        return 0;
+    int is_first_call = result > 0;
+    for (int at = 0; is_first_call && at < count; at++)
+        if (explain(object, self) < 0)
+            return 0;
+    return 1;
 }
 
 /* Return whether this object or container was a part of the receiver before the command. */
 static int is_in_receiver(const struct proof *self, PyObject *holder)
 {
-    return owner_number(holder) == self->receiver && !has(self, holder, &IN_ANY_PARCEL);
+    return owner_number(holder) == self->receiver && !has_tag(self, holder, &IN_ANY_PARCEL);
 }
 
 /* The parcel */
 
 static int add_to_parcel(struct proof *self, PyObject *value, owner_id owner)
 {
-    return add(self, value, &IN_ANY_PARCEL) >= 0 && (owner != self->receiver || add(self, value, &IN_PARCEL) >= 0);
+    if (add_tag(self, value, &IN_ANY_PARCEL) < 0)
+        return 0;
+    int is_for_this_receiver = owner == self->receiver;
+    return !is_for_this_receiver || add_tag(self, value, &IN_PARCEL) >= 0;
 }
 
 /* Tag everything that the command has brought into an actor. An object's __dict__ and the dict that keeps a set's
@@ -161,7 +172,7 @@ static int explain_parcel(struct proof *self)
 static int explain_key(struct proof *self, const struct change *change)
 {
     PyObject *holder = change->owner, *key = change->key, *stored = NULL;
-    if (!key || !has(self, key, &IN_PARCEL))
+    if (!key || !has_tag(self, key, &IN_PARCEL))
         return 1;
     if (is_in_key_order(change) && !explain_once(self, key, key_order_of(holder), 1))
         return 0;
@@ -172,8 +183,12 @@ static int explain_key(struct proof *self, const struct change *change)
     Py_hash_t hash = value ? PyObject_Hash(key) : -1;
     if (hash == -1)
         return !PyErr_Occurred() || ignore_wrong_value();
-    int is_there = position_of(dict, key, hash, value, &stored) >= 0 && stored == key;
-    return !is_there || explain_once(self, key, holder, dict == holder ? 1 : 2);
+    /* The container refers to this key only if it still has the very object, and not just an equal one. */
+    int is_stored = position_of(dict, key, hash, value, &stored) >= 0 && stored == key;
+    if (!is_stored)
+        return 1;
+    int is_set = dict != holder;
+    return explain_once(self, key, holder, is_set ? 2 : 1);
 }
 
 /* Count the references that the undo log and the used items hold. */
@@ -199,7 +214,7 @@ static int explain_log(struct proof *self, const struct undo_log *log)
 static int reach(PyObject *object, void *context)
 {
     struct proof *self = context;
-    return has(self, object, &IN_PARCEL) && add(self, object, &REACHED) < 0 ? -1 : 0;
+    return has_tag(self, object, &IN_PARCEL) && add_tag(self, object, &REACHED) < 0 ? -1 : 0;
 }
 
 /* Return whether an unexplained reference leads to a moved object, directly or through the parcel. Returns -1 with
@@ -216,7 +231,9 @@ static int is_any_moved_object_reached(struct proof *self)
     const struct object_map *moved = &self->moves->moved;
     for (const struct mapped *entry = moved->all; entry < moved->all + moved->count; entry++) {
         const struct shape *shape = entry->tag;
-        if (has(self, entry->object, &REACHED) || (shape->traits & HAS_ATTRIBUTES && has(self, attributes_of(entry->object), &REACHED)))
+        if (has_tag(self, entry->object, &REACHED))
+            return 1;
+        if (shape->traits & HAS_ATTRIBUTES && has_tag(self, attributes_of(entry->object), &REACHED))
             return 1;
     }
     return 0;
@@ -232,17 +249,20 @@ int have_left_their_actors(const struct moves *moves, const struct undo_log *log
         size_t at = 0;
         while (at < count && receivers[at] != entry->owner)
             at++;
-        if (at == RECEIVERS_MAX)
+        if (at < count)
+            continue;
+        if (count == RECEIVERS_MAX)
             return 0;
-        receivers[at] = entry->owner;
-        count += at == count;
+        receivers[count] = entry->owner;
+        count++;
     }
-    int is_reached = 0;
-    for (size_t at = 0; !is_reached && at < count; at++) {
+    for (size_t at = 0; at < count; at++) {
         struct proof self = {.moves = moves, .receiver = receivers[at]};
         int is_counted = list_parcel(&self) && explain_parcel(&self) && explain_log(&self, log);
-        is_reached = is_counted ? is_any_moved_object_reached(&self) : -1;
+        int is_proven = is_counted && is_any_moved_object_reached(&self) == 0;
         free_objects(&self.objects);
+        if (!is_proven)
+            return 0;
     }
-    return !is_reached;
+    return 1;
 }

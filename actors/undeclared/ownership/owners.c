@@ -9,6 +9,10 @@
  * - The tables divide the address space into *regions*, and each region into *grains* of 32 bytes. An object's
  *   entries are those of the grain in which it begins.
  * - A *note* is a Python object that is attached to another object, such as the order of a set's members.
+ *
+ * The file has three independent parts: the owner numbers with their marks and serials, the notes, and `struct
+ * object_map`, a hash map by address. `is_actors` tells whether an owner number stands for an actor, and is not 0 or one
+ * of the special numbers of owners.h.
  */
 #include "owners.h"
 
@@ -64,9 +68,11 @@ static void free_collected(void *object)
 static uint8_t first_mark(PyObject *object)
 {
     uintptr_t address = (uintptr_t)object;
-    int is_forgotten = Py_TYPE(object)->tp_free == free_collected || PyDict_Check(object);
-    if (!is_forgotten || address % HALF_GRAIN_BYTES)
+    int is_cleared_when_freed = Py_TYPE(object)->tp_free == free_collected || PyDict_Check(object);
+    int is_aligned = address % HALF_GRAIN_BYTES == 0;
+    if (!is_cleared_when_freed || !is_aligned)
         return 0;
+    /* With the current parity, a search that is running counts the object as reached. */
     return (uint8_t)(LISTED | search_parity | (address & HALF_GRAIN_BYTES ? UPPER_HALF : 0));
 }
 
@@ -81,7 +87,10 @@ void set_owner(PyObject *object, owner_id owner)
     region->owners[grain] = owner;
     region->marks[grain] = is_actors(owner) ? first_mark(object) : 0;
     region->are_used[grain / BLOCK_GRAINS] = 1;
-    owned_count += (size_t)is_actors(owner) - (size_t)is_actors(former);
+    if (is_actors(owner))
+        owned_count++;
+    if (is_actors(former))
+        owned_count--;
 }
 
 void set_serial(PyObject *object, uint64_t serial)
@@ -101,7 +110,8 @@ void set_serial(PyObject *object, uint64_t serial)
 void forget_object(PyObject *object)
 {
     owner_id former = owner_number(object);
-    owned_count -= (size_t)is_actors(former);
+    if (is_actors(former))
+        owned_count--;
     if (former) {
         struct region *region = regions[region_of(object)];
         region->owners[grain_of(object)] = 0;
@@ -153,7 +163,7 @@ static void list_block(const struct region *region, size_t start)
 
 /* Wrap around, so that the next number is the lowest free one. This reads all regions, but happens only once in four
  * billion new graphs. */
-static void begin_again(void)
+static void wrap_owner_numbers(void)
 {
     free(in_use.all);
     in_use.all = zeroed(owned_count + 1, sizeof *in_use.all);
@@ -171,11 +181,12 @@ owner_id new_owner(void)
 {
     for (;;) {
         if (last_owner == OWNER_MAX)
-            begin_again();
+            wrap_owner_numbers();
         last_owner++;
         while (in_use.passed < in_use.count && in_use.all[in_use.passed] < last_owner)
             in_use.passed++;
-        if (in_use.passed == in_use.count || in_use.all[in_use.passed] != last_owner)
+        int is_taken = in_use.passed < in_use.count && in_use.all[in_use.passed] == last_owner;
+        if (!is_taken)
             return last_owner;
     }
 }
@@ -320,6 +331,7 @@ static void release_entries(struct object_map *map)
     }
 }
 
+/* Empty a map for reuse. Only a map of the first capacity keeps its memory. */
 void clear_objects(struct object_map *map)
 {
     if (map->capacity > CAPACITY_FIRST) {
@@ -330,6 +342,8 @@ void clear_objects(struct object_map *map)
     }
 }
 
+/* Empty a map and give up its memory. A small map's memory becomes the spare if there is none, which is why its
+ * buckets are cleared too. */
 void free_objects(struct object_map *map)
 {
     if (map->capacity == CAPACITY_FIRST)

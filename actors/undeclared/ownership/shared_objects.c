@@ -26,7 +26,8 @@
  *
  * A *tree* is an actor in which each mutable object is in one *location*: one field, or one item of a container. A
  * *record* is an instance of a declared class, and a *constant* is a record of the app that no actor holds. A *shape*
- * is a declared type (declared/shape.h).
+ * is a declared type (declared/shape.h). The *log* is the undo log, with one *change* for each write of the command, and
+ * the *touched* actors are those that the command has used.
  *
  * The entry point, `check_single_references`, is at the bottom. Stage 1 is `find_suspects`, which gets its reference
  * counts from `counted_note`. Stage 2 is `search_in_rounds`, and stage 3 is `fail_at_first_pair`. All three go
@@ -74,7 +75,7 @@ static size_t notes_capacity, notes_count, commands;
 /* The state of one command's check. */
 struct walk {
     struct transaction *transaction;
-    size_t release_steps; /* how many of its steps `counted_note` has taken */
+    size_t release_steps; /* how many of the two steps in `counted_note` have run */
     int has_suspects;
     unsigned int flags;          /* the walk skips a location whose shape lacks any of these flags */
     unsigned int suspects_flags; /* the flags that any location which can hold a suspect must have */
@@ -191,6 +192,8 @@ static const struct shape *shape_in_state(PyObject *container)
     return is_provisional(tracking) ? NULL : tracking;
 }
 
+/* Return whether a location with this shape is worth visiting. In stage 1, it is if it can hold anything mutable. The
+ * later stages also require the flag of the suspects' class, if all suspects are records that have the same flag. */
 static int may_hold_suspect(const struct walk *walk, const struct shape *declared)
 {
     return (declared->flags & walk->flags) == walk->flags;
@@ -267,7 +270,8 @@ static int visit_table(struct walk *walk, PyObject *table, Py_ssize_t count, int
     const struct hash_table *items = items_of(table);
     for (uint32_t at = are_newest ? items->end - (uint32_t)count : items->first; count && at < items->end; at++) {
         const struct record *record = &items->records[at];
-        count -= record->value != 0;
+        if (record->value) /* a deleted item leaves a record without a value */
+            count--;
         if (visit_item(walk, object_in(record->value), visit))
             return stop_at(walk, Py_BuildValue("(N)", key_object(&record->key)));
     }
@@ -288,6 +292,7 @@ static int visit_deque(struct walk *walk, PyObject *deque, Py_ssize_t count, int
     return has_stopped;
 }
 
+/* Visit the `count` oldest or newest items of a container of any class. */
 static int visit_end(struct walk *walk, PyObject *container, Py_ssize_t count, int are_newest, visitor visit)
 {
     if (PyList_Check(container) || PyTuple_Check(container))
@@ -350,6 +355,7 @@ static const struct shape *record_shape(struct walk *walk, PyObject *record)
     return class_shape(&walk->transaction->log, Py_TYPE(record));
 }
 
+/* Visit the fields of a record, or the items of any other value. */
 static int visit_parts(struct walk *walk, PyObject *value, enum form_of_value form, visitor visit)
 {
     if (walk->depth > DEPTH_MAX) /* it has passed the check of types, so it is not in the state */
@@ -365,14 +371,21 @@ static int visit_parts(struct walk *walk, PyObject *value, enum form_of_value fo
 static int can_change(struct walk *walk, PyObject *value)
 {
     enum form_of_value form = form_of(walk, value);
-    if (form == SCALAR || form == CONTAINER)
-        return form == CONTAINER;
+    if (form == SCALAR)
+        return 0;
+    if (form == CONTAINER)
+        return 1;
+    /* `form_of` gives RECORD only to a class that may hold something mutable. Under the rule `graphs_kept`, that is
+     * enough. Under older rules, a frozen record is judged by its parts, as a tuple is. */
     if (form == RECORD && (walk->transaction->log.keeps_graphs || !(record_shape(walk, value)->flags & IS_FROZEN)))
         return 1;
     return visit_parts(walk, value, form, can_change);
 }
 
-/* The references that end with the transaction */
+/* The references that end with the transaction
+ *
+ * The log and the messages also refer to written objects, which makes an object in one location look shared. To
+ * *release* such a reference is to subtract it from `references` in the object's note. No real count changes. */
 
 static inline int release(PyObject *object, void *depth);
 
@@ -393,7 +406,8 @@ static int release_holder(PyObject *object, uintptr_t depth)
         struct note *note = note_for(object);
         if (!note)
             return -1;
-        if (--note->references)
+        note->references--;
+        if (note->references != 0)
             return 0;
     }
     return release_parts(object, depth);
@@ -417,12 +431,15 @@ static int release_values_and_messages(struct transaction *transaction)
     for (size_t at = 0; at < transaction->spent_count; at++)
         if (release(transaction->spent[at], NULL))
             return 0;
-    /* Its callers hold the message, and no actor does unless its class is part of the state. */
-    return !log->message || class_shape(log, Py_TYPE(log->message)) || !release_parts(log->message, 0);
+    /* The command's own message is dropped by the machine when the command ends, so the references inside it are
+     * released. That is not certain if its class is part of the state, since an actor may then have stored it. */
+    if (!log->message || class_shape(log, Py_TYPE(log->message)))
+        return 1;
+    return release_parts(log->message, 0) == 0;
 }
 
 /* Release all other references that end with the transaction: the rest of the log, the touched actors, and the
- * baselines of hook_runs.py. */
+ * *baselines*, which hook_runs.py keeps to tell whether an object with a hook has changed. */
 static int release_the_rest(struct transaction *transaction)
 {
     struct undo_log *log = &transaction->log;
@@ -444,8 +461,13 @@ static struct note *counted_note(struct walk *walk, PyObject *object)
 {
     static int (*const steps[])(struct transaction *) = {release_values_and_messages, release_the_rest};
     struct note *note = note_for(object);
-    while (note && note->references > 1 && walk->release_steps < sizeof steps / sizeof *steps)
-        note = steps[walk->release_steps++](walk->transaction) ? note_for(object) : NULL;
+    while (note && note->references > 1 && walk->release_steps < sizeof steps / sizeof *steps) {
+        size_t step = walk->release_steps;
+        walk->release_steps++;
+        if (!steps[step](walk->transaction))
+            return NULL;
+        note = note_for(object); /* The step may have made the table grow, which moves the notes. */
+    }
     return note;
 }
 
@@ -467,21 +489,24 @@ static int is_constant(const struct walk *walk, PyObject *record)
 static void count_write(struct note *note, struct field_location location)
 {
     int is_counted = location.record && location.record == note->last_write.record && location.field == note->last_write.field;
-    note->writes += !is_counted;
+    if (!is_counted)
+        note->writes++;
     note->last_write = location;
 }
 
 /* Work out in how many locations a written object can be, and so whether it is a suspect. `is_new` says that it was
  * in no location before the command. */
-static int limit_references(struct walk *walk, PyObject *value, enum form_of_value form, int is_new)
+static int bound_locations(struct walk *walk, PyObject *value, enum form_of_value form, int is_new)
 {
     struct note *note = counted_note(walk, value);
     if (!note)
         return 0;
-    note->unfound = note->references_max = is_new ? Py_MIN(note->writes, note->references) : note->references;
+    note->references_max = is_new ? Py_MIN(note->writes, note->references) : note->references;
+    note->unfound = note->references_max;
     if (note->references_max > 1) {
         walk->has_suspects = 1;
-        /* The search can skip a location whose shape shows that it can hold none of the suspects. */
+        /* The search can skip a location whose shape shows that it can hold none of the suspects. A record's
+         * `holds` is the flag of its class, and only the flags that all suspects have in common are kept. */
         walk->suspects_flags &= IS_MUTABLE | (form == RECORD ? record_shape(walk, value)->holds : 0);
     }
     return 1;
@@ -489,7 +514,7 @@ static int limit_references(struct walk *walk, PyObject *value, enum form_of_val
 
 /* Look for suspects in a written value and in its parts. This is the visitor of stage 1.
  *
- * `others` counts the value's references, less those that are known to end with the transaction. Only a value with
+ * `lasting` counts the value's references, less those that are known to end with the transaction. Only a value with
  * more than one can be in two locations, so only such a value gets a note. The parts are visited even if the value
  * has a single reference, since a new list may hold an old record. They are skipped if an earlier write of the same
  * value has visited them, or if the value is a container that was in the state already. */
@@ -498,9 +523,10 @@ static int find_suspects(struct walk *walk, PyObject *value)
     enum form_of_value form = form_of(walk, value);
     if (form == SCALAR)
         return 0;
-    Py_ssize_t passing = walk->passing, others = Py_REFCNT(value) - passing;
+    Py_ssize_t passing = walk->passing;
+    Py_ssize_t lasting = Py_REFCNT(value) - passing;
     int was_in_state = form == CONTAINER && !PyList_CheckExact(value) && shape_in_state(value);
-    if (others > 1) {
+    if (lasting > 1) {
         struct field_location location = walk->location;
         if (!can_change(walk, value))
             return 0;
@@ -510,14 +536,17 @@ static int find_suspects(struct walk *walk, PyObject *value)
         int is_repeated = note->writes > 0;
         count_write(note, location);
         int is_new = form == CONTAINER ? !was_in_state : is_constant(walk, value);
-        if ((note->writes > 1 || !is_new) && !limit_references(walk, value, form, is_new))
+        int may_have_two_locations = note->writes > 1 || !is_new;
+        if (may_have_two_locations && !bound_locations(walk, value, form, is_new))
             return 1;
         if (is_repeated)
             return 0;
     }
     if (was_in_state) /* the writes to it are in the log */
         return 0;
-    walk->passing = !others; /* such as the list of the items that a change has added */
+    /* A value without a lasting reference ends with the transaction, and so does its reference to each of its parts.
+     * An example is the list in which a change keeps the items that it has added. */
+    walk->passing = lasting == 0 ? 1 : 0;
     int has_stopped = visit_parts(walk, value, form, find_suspects);
     walk->passing = passing;
     return has_stopped;
@@ -540,25 +569,29 @@ static int search(struct walk *walk, PyObject *value)
     struct note *note = Py_REFCNT(value) > 1 ? slot_for(value) : NULL;
     if (!note || !is_suspect(note))
         return visit_parts(walk, value, form, search);
-    if (note->search == walk->search && walk->is_partial)
-        /* A partial search may reach one location twice. If this is another location, it stays unfound, and a
-         * further round follows. */
+    int was_found_in_actor = note->search == walk->search;
+    /* A partial search may reach one location twice, so finding the suspect again proves nothing. If this is really
+     * another location, it stays unfound, and a further round follows. */
+    if (was_found_in_actor && walk->is_partial)
         return 0;
-    if (note->search == walk->search) {
+    if (was_found_in_actor) {
         walk->sought = value;
         return 1;
     }
     note->search = walk->search;
     note->next_found = walk->found;
     walk->found = note;
-    /* Two actors may reach the same reference through a suspect that they share. */
-    note->unfound -= !walk->suspects_above;
+    /* A location inside another suspect does not count as found. Two actors may share that outer suspect, and would
+     * then count the one location twice. */
+    if (walk->suspects_above == 0)
+        note->unfound--;
     walk->suspects_above++;
     int has_stopped = visit_parts(walk, value, form, search);
     walk->suspects_above--;
     return has_stopped;
 }
 
+/* Search one touched actor. A `struct visit` is the transaction's entry for that actor, and is unrelated to visitors. */
 static int search_actor(struct walk *walk, const struct visit *visit)
 {
     return visit_fields(walk, visit->object, record_shape(walk, visit->object), search);
@@ -592,24 +625,27 @@ static enum round_result search_actors(struct walk *walk)
         const uint8_t *key = (uint8_t *)PyBytes_AsString(visit->key);
         if (table_object(visit->actors->instances, key, (uint32_t)Py_SIZE(visit->key)) != visit->object)
             continue; /* it was deleted */
-        struct note *actor = note_for(visit->object);
-        if (!actor)
+        /* The list may name an actor several times, so its note records the last round that has searched it. */
+        struct note *actor_note = note_for(visit->object);
+        if (!actor_note)
             return STOPPED;
-        if (actor->round == walk->round || form_of(walk, visit->object) != RECORD)
+        if (actor_note->round == walk->round || form_of(walk, visit->object) != RECORD)
             continue;
-        actor->round = walk->round;
+        actor_note->round = walk->round;
         walk->search++;
         walk->found = NULL;
         walk->is_partial = 0;
         if (search_actor(walk, visit)) {
-            if (walk->path && !PyErr_Occurred())
+            if (walk->path && !PyErr_Occurred()) /* only stage 3 has a path */
                 report(walk, visit);
             return STOPPED;
         }
-        for (struct note *note = walk->found; note && walk->is_partial; note = note->next_found)
-            note->round = walk->round;
-        if (walk->is_partial)
+        if (walk->is_partial) {
+            /* The unread items may hold any of this actor's suspects once more (`is_undecided`). */
+            for (struct note *note = walk->found; note; note = note->next_found)
+                note->round = walk->round;
             result = READ_IN_PART;
+        }
     }
     return result;
 }
@@ -622,7 +658,9 @@ static int is_undecided(const struct walk *walk)
     for (struct note *note = notes; note < notes + notes_capacity; note++) {
         if (!is_suspect(note))
             continue;
-        may_be_shared |= note->unfound > 1 || (note->unfound == 1 && note->round == walk->round);
+        int is_in_partly_read_actor = note->round == walk->round;
+        if (note->unfound > 1 || (note->unfound == 1 && is_in_partly_read_actor))
+            may_be_shared = 1;
         note->unfound = note->references_max;
     }
     return may_be_shared;
@@ -649,12 +687,15 @@ static int search_in_rounds(struct walk *walk)
     sort_used_items(&walk->transaction->log);
     walk->flags = walk->suspects_flags;
     walk->end_items = 0;
-    enum round_result result;
-    while ((result = search_actors(walk)) == READ_IN_PART && is_undecided(walk))
+    enum round_result result = search_actors(walk);
+    while (result == READ_IN_PART && is_undecided(walk)) {
         walk->end_items = Py_MAX(END_ITEMS_FIRST, walk->end_items * END_ITEMS_GROWTH);
-    if (result == STOPPED && !PyErr_Occurred() && walk->transaction->log.keeps_graphs)
+        result = search_actors(walk);
+    }
+    int is_shared = result == STOPPED && !PyErr_Occurred();
+    if (is_shared && walk->transaction->log.keeps_graphs)
         walk->transaction->log.has_graphs = 1;
-    else if (result == STOPPED && !PyErr_Occurred())
+    else if (is_shared)
         fail_at_first_pair(walk);
     return !PyErr_Occurred();
 }
@@ -665,11 +706,13 @@ static int find_suspects_in_field(struct walk *walk, const struct change *change
 {
     struct part field = {.name = change->key, .offset = (size_t)change->at};
     walk->location = location_of(change->owner, field.offset, field.name);
-    walk->passing = change->value != NULL;
+    walk->passing = change->value ? 1 : 0; /* the change's own reference */
     return find_suspects(walk, change->value ? change->value : get_field(change->owner, &field));
 }
 
-static int find_suspects_in(struct walk *walk, const struct change *change)
+/* Run stage 1 for what one change has written. A `dict_exposed` change says that a handler has got hold of a record's
+ * __dict__, through which it may have written any field. */
+static int find_suspects_in_change(struct walk *walk, const struct change *change)
 {
     if (change->kind == &field_written)
         return find_suspects_in_field(walk, change);
@@ -677,7 +720,7 @@ static int find_suspects_in(struct walk *walk, const struct change *change)
      * leads to its contents. */
     if (change->kind == &dict_exposed ? is_constant(walk, change->owner) : is_provisional(tracking_shape(change->owner)))
         return 0;
-    walk->passing = 1;
+    walk->passing = 1; /* the change's own reference */
     return visit_item(walk, change->value, find_suspects);
 }
 
@@ -694,7 +737,7 @@ int check_single_references(struct transaction *transaction)
     commands++;
     for (const struct change *change = log->changes; done && change < log->changes + log->count; change++)
         if (change->value || (change->is_pending && change->kind == &field_written))
-            done = !find_suspects_in(&walk, change);
+            done = !find_suspects_in_change(&walk, change);
     if (done && walk.has_suspects)
         done = search_in_rounds(&walk);
     forget_notes();

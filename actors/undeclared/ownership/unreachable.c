@@ -19,7 +19,15 @@
  * or a few marks. A slice exceeds its budget to finish a container, or all that one unmarked object leads to.
  *
  * The side table divides memory into *regions*, and those into *grains* of 32 bytes, each with one mark. A *link* is a
- * value without a mark that may lead to marked objects, such as a tuple or an object's __dict__.
+ * value without a mark that may lead to marked objects, such as a tuple or an object's __dict__. A mark has these bits:
+ *
+ *     LISTED       an actor's object begins in this grain
+ *     UPPER_HALF   the object begins in the grain's second half, so that the mark gives its exact address
+ *     PARITY       equals `search_parity` if the current search has seen the object, by reaching or by sweeping it
+ *     TRIED        the search has swept the object, and so has offered it to the collector
+ *
+ * A search calls `begin_search`, `mark_actors` and `follow_reached` for step 1, and then `begin_sweep` and
+ * `sweep_unreached` for step 2.
  */
 #include "graph.h"
 
@@ -73,7 +81,7 @@ void note_reached(PyObject *object)
     if (waiting.count == waiting.capacity) {
         size_t capacity = waiting.capacity ? 2 * waiting.capacity : WAITING_FIRST;
         uintptr_t *all = realloc(waiting.all, capacity * sizeof *all);
-        if (!all)
+        if (!all) /* The object stays unmarked, which only makes the sweep offer it to the collector. */
             return;
         waiting.all = all;
         waiting.capacity = capacity;
@@ -164,13 +172,19 @@ static int add_to_batch(PyObject *object, void *context)
     struct batch *self = context;
     self->steps--;
     int has_mark = is_listed(object);
-    if ((!has_mark && !is_link(object)) || self->objects.count == self->most || find_object(&self->objects, object, 0, NULL))
+    if (!has_mark && !is_link(object))
+        return 0;
+    int is_full = self->objects.count == self->most;
+    if (is_full || find_object(&self->objects, object, 0, NULL))
         return 0;
     if (has_mark && self->is_of_search) {
         uint8_t *mark = mark_of(object);
-        if (!is_unseen(*mark) && !(*mark & TRIED))
+        int was_seen = !is_unseen(*mark);
+        int was_reached = was_seen && !(*mark & TRIED);
+        if (was_reached)
             return 0;
-        self->retried += !is_unseen(*mark);
+        if (was_seen) /* an earlier batch has had it */
+            self->retried++;
         set_seen(mark, TRIED);
     }
     return map_object(&self->objects, object, 0, NULL) ? 0 : -1;

@@ -31,7 +31,10 @@ The terms in this file:
 - A `Loading` makes the readings, and collects what had to be adapted or was lost on the way.
 - An *early copy* is a conversion of a huge actor that begins before the switch to the new build.
 - A *step* leads from one version of the actor to the next. Its upcaster takes either the actor's
-  own fields, or the objects of one class inside the actor (`class_upcast_from`).
+  own fields, or the objects of one class inside the actor (`class_upcast_from`). The first
+  kind is an *own step*, and gets the fields as plain values, such as dicts and lists.
+- An *inverse* undoes one step. The *heir* of a stored class is the class that replaces it in the
+  build that reads it.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -73,6 +76,7 @@ from .loading import Loading, Reading
 
 Bytes = bytes | memoryview
 Repair = Callable[[object, Shapes], None]
+"""Changes a converted actor in place, so that its values fit their declared types."""
 LAYOUTS_KEPT_MAX = 1_024
 """The size of each of the two caches of layouts. A full cache is emptied."""
 PATH_STEPS_MAX = 8
@@ -85,14 +89,17 @@ _decode_layouts = msgspec.msgpack.Decoder(list[Layout]).decode
 
 def is_graph(body: Bytes) -> bool:
     """Return whether an actor's bytes are a serialized graph."""
+    # The head of a MessagePack extension is a marker, four bytes of length, and a type.
     return len(body) > HEAD.size and body[0] == EXTENSION_HEAD and body[5] == GRAPH_TYPE
 
 
 def graphs_in(payload: Bytes) -> Iterator[memoryview]:
     """Yield the serialized graphs in an array of actors. An array never mixes graphs and trees."""
-    rest = memoryview(payload)[ARRAY_HEAD_BYTES.get(payload[0], 1) :]
+    array_head_bytes = ARRAY_HEAD_BYTES.get(payload[0], 1)
+    rest = memoryview(payload)[array_head_bytes:]
     while is_graph(rest):
-        end = BYTES_BEFORE_DATA + HEAD.unpack_from(rest)[1]
+        data_bytes = HEAD.unpack_from(rest)[1]
+        end = BYTES_BEFORE_DATA + data_bytes
         yield rest[:end]
         rest = rest[end:]
 
@@ -125,7 +132,9 @@ class GraphCodec:
         """The early copies that `take_over` may finish during a switch to this App."""
 
     def __deepcopy__(self, _memo: object) -> GraphCodec:
-        return self  # Old logs hold the error that a handler got from copying its context.
+        # A handler that copies its context reaches the codec. The error that the handler gets is
+        # replicated state, so the codec must not cause a different one.
+        return self
 
     @cached_property
     def shapes(self) -> Shapes:
@@ -146,7 +155,8 @@ class GraphCodec:
         return self.shapes.may_hold_undeclared(self._cls)
 
     def is_needed(self, instance: object) -> bool:
-        """Return whether this actor has to be written as a graph."""
+        """Return whether this actor has to be written as a graph. An actor gets an owner number
+        once it shares an object, so one without a number needs no search."""
         return self.is_always or (
             _native.has_owner(instance) and self._shape.needs_graph_format(instance)
         )
@@ -217,16 +227,16 @@ class GraphCodec:
     def read(self, body: Bytes, version: int | None = None, names: Names | None = None) -> Any:
         """Read an actor, and prepare it for transactions. If another build has written it, `names`
         are that build's names."""
-        if (
-            version in (None, self._versions.current)
-            and Decoding.source is not DataOrigin.OTHER_BUILD
-        ):
+        is_current = version in (None, self._versions.current)
+        if is_current and Decoding.source is not DataOrigin.OTHER_BUILD:
+            # If nothing had to be adapted, the actor needs no checks. Otherwise it is read again.
             instance, loading = self.read_untracked(body)
             if loading is None:
                 self._shape.adopt_loaded(instance)
                 return instance
         stored_version = self._versions.current if version is None else version
-        return self._adopted(*self._load(body, stored_version, names=names))
+        instance, loading = self._load(body, stored_version, names=names)
+        return self._adopted(instance, loading)
 
     def read_untracked(self, body: Bytes) -> tuple[Any, Loading | None]:
         """Read an actor that this build has written, without adopting it. Also return its `Loading`
@@ -256,8 +266,8 @@ class GraphCodec:
         """Convert an actor of another build, and leave the original unchanged. `repair` gets the
         result if a value does not fit its declared type. Raises Unreadable or UpcastFailed.
 
-        An early copy of the actor is used if it can be finished, and passes the check of its
-        border. Otherwise the actor is converted as the top of this file describes.
+        An early copy of the actor is used if it can be finished, and passes `_has_sound_border`.
+        Otherwise the actor is converted as the top of this file describes.
         """
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
@@ -274,7 +284,11 @@ class GraphCodec:
 
     def invert(self, actor: object, older: GraphCodec) -> tuple[bytes, Inverted]:
         """Run the inverses that lead to an older build's version, for that build's `take_back`. The
-        actor stays as it is. Raises UpcastFailed."""
+        actor stays as it is, since the inverses get a copy. Raises UpcastFailed.
+
+        The objects pass to the older build as a serialized graph, so they are returned as bytes,
+        and are left out of the `Inverted`.
+        """
         copy, loading = self.read_untracked(self.write(actor))
         if loading is not None:
             loading.finish({})
@@ -313,18 +327,25 @@ class GraphCodec:
             loading = Loading(self.shapes, self._cls, newer.shapes, newer._cls, classes, names)
 
             def downcast(root: list[Any]) -> object:
-                instance, results, linked = root
+                instance, results, fields_with_objects = root
                 has_fields = inverted.plain_fields is not None
                 plain = self._plain_fields(instance, newer, actor) if has_fields else None
                 values: Fields = {name: self._decoder_of(name)(restored[name]) for name in restored}
-                steps = Downcasting(
-                    *(instance, loading, self._versions, range(0), plain, self._forms),
+                # A `Downcasting` is an `Upcasting` that runs no upcasters, and so has no steps. It
+                # applies the results of the inverses instead.
+                downcasting = Downcasting(
+                    instance,
+                    loading,
+                    self._versions,
+                    range(0),
+                    plain,
+                    self._forms,
                     results=results,
-                    fields=deepcopy(inverted.plain_fields or {}) | linked,
+                    fields=deepcopy(inverted.plain_fields or {}) | fields_with_objects,
                     restored=values,
                     reinterpreted=inverted.reinterpreted,
                 )
-                run(steps)
+                run(downcasting)
                 return instance
 
             return _read_and_convert(body, loading, downcast), loading
@@ -333,8 +354,8 @@ class GraphCodec:
         return self._adopted(instance, loading), loading
 
     def _has_sound_border(self, instance: object) -> bool:
-        """Check the part of an early copy that its rounds have left out: the actor and the
-        values that it declares (converting/early_copy.py)."""
+        """Check the *border* of an early copy, which is the actor and the values that it declares.
+        The undeclared objects were checked while they were copied (converting/early_copy.py)."""
         creator, creation.actor = creation.actor, self._cls
         try:
             return _native.has_sound_border(self._shape, instance)
@@ -372,14 +393,14 @@ class GraphCodec:
             raise UnreadableVersion(versions.refusal(version))
         steps = range(version, versions.current)
         # For each step, the class whose objects its upcaster takes.
-        upcast = tuple(versions.class_upcast_from(step) or self._cls for step in steps)
+        upcast_classes = tuple(versions.class_upcast_from(step) or self._cls for step in steps)
         names = former.shapes.names if former else names
-        loading = Loading(
-            self.shapes, self._cls, former and former.shapes, former and former._cls, upcast, names
-        )
+        former_shapes = former.shapes if former else None
+        former_cls = former._cls if former else None
+        loading = Loading(self.shapes, self._cls, former_shapes, former_cls, upcast_classes, names)
 
         def upcast_all(instance: object) -> object:
-            if not upcast:
+            if not upcast_classes:
                 loading.finish({})
                 return instance
             loading.before_upcasters = self._written_if_possible(instance)
@@ -402,7 +423,9 @@ class GraphCodec:
         return instance
 
     def _adopt(self, instance: object, loading: Loading) -> None:
-        # An object may share a new default with its class, unless upcasting has read it again.
+        # `adopt_loaded` assumes that nothing outside of the actor refers to its objects. But an
+        # adapted object may have got its class's very default for a new field, which `adopt_anew`
+        # copies. After upcasters, `_read_again` has copied everything already.
         may_share_defaults = loading.adaptations and not loading.upcast_classes
         if may_share_defaults:
             self._shape.adopt_anew(instance)
@@ -415,11 +438,13 @@ class GraphCodec:
         try:
             body = self.write(instance)
         except (TypeError, ValueError) as error:
-            raise (_lack_of([*loading.gone]) if loading.gone else Unreadable(str(error))) from error
+            if loading.gone:  # The placeholders for what this build lacks cannot be written.
+                raise _lack_of([*loading.gone]) from error
+            raise Unreadable(str(error)) from error
         loading.was_upcast_changing = body != loading.before_upcasters or bool(loading.losses)
-        instance, again = self.read_untracked(body)
-        if again is not None:
-            again.finish({})
+        instance, second_loading = self.read_untracked(body)
+        if second_loading is not None:
+            second_loading.finish({})
         return instance
 
     def _fits(self, instance: object, loading: Loading) -> bool:
@@ -501,7 +526,9 @@ def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], ob
             raise
     else:
         return finish(root)
-    # A key's hash may need what an upcaster has yet to give it. `_adopted` hashes it again.
+    # Reading may have failed because a key's `__hash__` uses an attribute that an upcaster has yet
+    # to add. So discard the objects, and read again while the changed classes hash by address.
+    # `_adopted` later reads the upcast actor once more, with the real hashes.
     for adaptation in loading.adaptations:
         adaptation.objects.clear()
     adapted = (each.cls for each in loading.adaptations)
@@ -515,9 +542,10 @@ def _lack_of(names: list[str]) -> Unreadable:
     if all("<lambda>" in name for name in names):
         keeping = "a stored lambda is found by its text, so keep that in its module"
     text = f"it lacks {', '.join(names)}: {keeping}, or replace the stored ones in an upcaster"
-    renaming = (
-        f'"{names[0]}": "ItsNewName"' if names[0].isidentifier() and names[0][0].isupper() else ""
-    )
+    # Suggest an entry for `App(renamed=...)` if the first name looks like that of a class.
+    first = names[0]
+    is_class_name = first.isidentifier() and first[0].isupper()
+    renaming = f'"{first}": "ItsNewName"' if is_class_name else ""
     return Unreadable(text, has_remedy=True, renaming=renaming)
 
 

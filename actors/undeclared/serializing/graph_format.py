@@ -25,6 +25,8 @@ in which a breadth-first walk meets them. So cycles and long chains need no stac
 A *leaf* is an immutable value such as a date. A *serial* is an object's lasting number. Numbers are
 big-endian. A layout gives its class by name (undeclared/naming/names.py), or has one of the fixed
 names below, such as ACTOR.
+
+The walk itself is in C (graph_writer.c), which asks `Forms` how to write each class that it meets.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -83,10 +85,10 @@ class Layout(NamedTuple):
 
 
 Form = tuple[int, object, tuple[int, str, int]]
-"""How graph_writer.c writes the values of one class, as (kind, detail, layout).
+"""How graph_writer.c writes the values of one class, as (kind, detail, label).
 
 The detail depends on the kind. It is the `Shape` of an object or a record, the function that takes
-a leaf, a function or a buffer apart, the name of a container's extra attribute, or None. The layout
+a leaf, a function or a buffer apart, the name of a container's extra attribute, or None. The label
 is (kind, name, checksum): a `Layout` without the attributes, which vary between instances."""
 
 
@@ -118,13 +120,15 @@ class Forms(dict[type | None, Form]):
         self._names = shapes.names
 
     def __missing__(self, cls: type | None) -> Form:
-        kind, detail, name = self._describe(
-            cls if cls in (None, FunctionType) else ALL_STAND_INS.get(cls, cls)
-        )
+        # A class with a stand-in is written as that stand-in. Of functions, only the closures have
+        # one, and they have been replaced already.
+        stored_class = cls if cls in (None, FunctionType) else ALL_STAND_INS.get(cls, cls)
+        kind, detail, name = self._describe(stored_class)
         checksum = checksum_of(cls) if cls and kind is Kind.OBJECT else 0
         if cls and kind is Kind.LEAF and name != NAMED and not has_own_row(cls):
-            checksum = checksum_of_base(cls)
-        form = self[cls] = int(kind), detail, (int(kind), name, checksum)
+            checksum = checksum_of_base(cls)  # It is a subclass of a leaf, such as an enum.
+        label = int(kind), name, checksum
+        form = self[cls] = int(kind), detail, label
         return form
 
     def _describe(self, cls: Any) -> tuple[Kind, object, str]:
@@ -138,8 +142,10 @@ class Forms(dict[type | None, Form]):
             return Kind.LEAF, self._name_or_method, NAMED
         if buffers.is_buffer_class(cls):
             return Kind.FUNCTION, buffers.parts_of, BUFFER
-        if cls is Table or cls is FieldDefaults:
-            return (Kind.TABLE, None, TABLE) if cls is Table else (Kind.DICT, None, FIELD_DEFAULTS)
+        if cls is Table:
+            return Kind.TABLE, None, TABLE
+        if cls is FieldDefaults:
+            return Kind.DICT, None, FIELD_DEFAULTS
         if "__shape__" in vars(cls) or cls in kinds.CONTAINERS:
             return self._container(cls)
         if "__actor__" in vars(cls):
@@ -160,17 +166,18 @@ class Forms(dict[type | None, Form]):
 
     def _container(self, cls: type) -> tuple[Kind, object, str]:
         """Do the work of `_describe` for a built-in container, or for the *tracked* subclass that
-        logs its writes in the state. `is_open` means that no annotation declares the container."""
+        logs its writes in the state."""
         is_tracked = cls not in kinds.CONTAINERS
         plain: type = cls.__mro__[1] if is_tracked else cls
-        is_open = (
+        is_undeclared = (
             is_tracked
             and self._shapes.has_undeclared_locations
             and cls in self._shapes.undeclared.tracked
         )
-        if plain is defaultdict and is_tracked and not is_open:
+        if plain is defaultdict and is_tracked and not is_undeclared:
             return Kind.DICT, None, FIELD_DEFAULTS
-        kind = Kind.ORDERED_SET if plain is set and is_open else kinds.CONTAINERS[plain]
+        # An undeclared set keeps the order in which its members were added.
+        kind = Kind.ORDERED_SET if plain is set and is_undeclared else kinds.CONTAINERS[plain]
         attribute = {deque: "maxlen", defaultdict: "default_factory"}.get(plain)  # pyright: ignore
         return kind, attribute, self._names.name_of(plain)
 
@@ -188,5 +195,6 @@ class Forms(dict[type | None, Form]):
             if type(value) in (MethodType, BuiltinFunctionType)
             else None
         )
+        # A built-in function has its module as `__self__`, and is no method.
         is_bound = owner is not None and type(owner).__name__ != "module"
         return method_parts(value) if is_bound else self._names.name_of(value)

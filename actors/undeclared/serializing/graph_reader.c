@@ -110,12 +110,14 @@ static int read_attributes(struct graph_reader *self, const struct layout *layou
  * records the need. */
 static PyObject *read_frozenset(struct graph_reader *self, size_t count)
 {
-    size_t references = self->references;
+    /* The reader counts the references that it reads, so the count shows whether a member holds an entry. */
+    size_t references_before = self->references;
     PyObject *new_members = read_tuple(self, count);
     if (!new_members)
         return NULL;
-    int has_entries = self->references > references;
-    if (has_entries && !self->frozensets) {
+    int has_entries = self->references > references_before;
+    int may_hash = self->frozensets != NULL; /* pass 3 creates that list */
+    if (has_entries && !may_hash) {
         self->needs |= FROZENSETS;
         Py_SETREF(new_members, Py_NewRef(Py_None));
         return new_members;
@@ -131,7 +133,7 @@ static PyObject *read_frozenset(struct graph_reader *self, size_t count)
 }
 
 /* Read a value without identity, which is written where it occurs: a frozenset, a frozen record, a tuple or a leaf. */
-static PyObject *read_in_place(struct graph_reader *self, const struct layout *layout, size_t count)
+static PyObject *read_inline_value(struct graph_reader *self, const struct layout *layout, size_t count)
 {
     if (layout->kind == A_FROZENSET)
         return read_frozenset(self, count);
@@ -175,7 +177,7 @@ static PyObject *read_array(struct graph_reader *self, uint8_t head)
     const struct layout *layout = read_layout(self, head, &count);
     if (!layout || Py_EnterRecursiveCall(" while reading a heap"))
         return NULL;
-    PyObject *new_value = read_in_place(self, layout, (size_t)count);
+    PyObject *new_value = read_inline_value(self, layout, (size_t)count);
     Py_LeaveRecursiveCall();
     return new_value;
 }
@@ -218,15 +220,16 @@ static int refuse_merged(PyObject *container)
 /* Fill a dict or a Table with `count` keys and values. Unless `may_hash` is set, it stops inserting at the first key
  * that holds an entry, and records the need. Pass 3 then fills the whole mapping again, which keeps the order of its
  * keys. */
-static int read_entries(struct graph_reader *self, PyObject *mapping, size_t count, int may_hash)
+static int read_keys_and_values(struct graph_reader *self, PyObject *mapping, size_t count, int may_hash)
 {
     int is_dict = PyDict_Check(mapping), done = 1;
     if (is_dict)
         PyDict_Clear(mapping);
     for (size_t at = 0; done && at < count; at++) {
-        size_t references = self->references;
+        size_t references_before = self->references;
         PyObject *new_key = read_part(self);
-        if (self->references > references && !may_hash)
+        int key_holds_entry = self->references > references_before;
+        if (key_holds_entry && !may_hash)
             self->needs |= KEYS;
         PyObject *new_value = new_key ? read_part(self) : NULL;
         done = new_value != NULL;
@@ -235,8 +238,13 @@ static int read_entries(struct graph_reader *self, PyObject *mapping, size_t cou
         Py_XDECREF(new_key);
         Py_XDECREF(new_value);
     }
+    if (!done)
+        return 0;
     /* A dict that has got all of its keys, and yet has fewer than were stored, has merged two of them. */
-    return done && (!is_dict || self->needs & KEYS || (size_t)PyDict_GET_SIZE(mapping) == count || refuse_merged(mapping));
+    int has_all_keys = !(self->needs & KEYS);
+    if (is_dict && has_all_keys && (size_t)PyDict_GET_SIZE(mapping) != count)
+        return refuse_merged(mapping);
+    return 1;
 }
 
 /* Fill a set from a list. An undeclared set also keeps the list's order. */
@@ -250,10 +258,11 @@ static int add_members(const struct layout *layout, PyObject *set, PyObject *mem
     return !layout->shape || start_order(layout->shape, set, members);
 }
 
-/* Fill a list, a deque or a set with `count` items. See `read_entries` for `may_hash`. */
+/* Fill a list, a deque or a set with `count` items. See `read_keys_and_values` for `may_hash`. */
 static int read_items(struct graph_reader *self, const struct layout *layout, PyObject *container, size_t count, int may_hash)
 {
-    size_t references = self->references;
+    size_t references_before = self->references;
+    /* A list is filled directly. The items of a deque or a set are first collected in a new list. */
     PyObject *new_items = layout->kind == A_LIST ? Py_NewRef(container) : PyList_New(0);
     int done = new_items && PyList_Clear(new_items) == 0;
     for (size_t at = 0; done && at < count; at++) {
@@ -266,7 +275,8 @@ static int read_items(struct graph_reader *self, const struct layout *layout, Py
         done = new_none != NULL;
         Py_XDECREF(new_none);
     } else if (done && layout->kind != A_LIST) {
-        if (self->references > references && !may_hash)
+        int members_hold_entry = self->references > references_before;
+        if (members_hold_entry && !may_hash)
             self->needs |= KEYS;
         else
             done = add_members(layout, container, new_items);
@@ -275,7 +285,10 @@ static int read_items(struct graph_reader *self, const struct layout *layout, Py
     return done;
 }
 
-/* An entry that has needs is filled more than once. That is safe for a deque too, since its layout's function
+/* Give an entry its attributes, and then its keys and values or its items. A function needs nothing, since pass 1 has
+ * made it whole. Nor does a __dict__, which has no `start`, since it is filled as its object's attributes.
+ *
+ * An entry that has needs is filled more than once. That is safe for a deque too, since its layout's function
  * empties it. */
 int fill_entry(struct graph_reader *self, size_t number, int may_hash)
 {
@@ -289,7 +302,7 @@ int fill_entry(struct graph_reader *self, size_t number, int may_hash)
     self->needs = NOTHING;
     int done = read_attributes(self, layout, object);
     if (done && (PyDict_Check(object) || layout->kind == A_TABLE))
-        done = read_entries(self, object, count / 2, may_hash);
+        done = read_keys_and_values(self, object, count / 2, may_hash);
     else if (done && layout->kind != AN_OBJECT)
         done = read_items(self, layout, object, count, may_hash);
     else if (done && count)
@@ -298,6 +311,8 @@ int fill_entry(struct graph_reader *self, size_t number, int may_hash)
     return done;
 }
 
+/* Record the layout of the next entry and where its parts begin, and skip those parts. The kinds before AN_OBJECT have
+ * no identity, and so cannot be entries. */
 int locate_entry(struct graph_reader *self, size_t number)
 {
     uint64_t count;
@@ -345,8 +360,11 @@ static int make_frozensets(struct graph_reader *self, size_t count, int is_last)
 {
     int are_right = PyList_Clear(self->frozensets) == 0;
     for (size_t at = count; at-- > 0;) {
-        if (!(self->entries[at].needs & FROZENSETS) || fill_entry(self, at, 0))
+        if (!(self->entries[at].needs & FROZENSETS))
             continue;
+        if (fill_entry(self, at, 0))
+            continue;
+        /* A member's `__hash__` may have raised because it has read a frozenset that is still None. */
         if (is_last || !ignore_wrong_value())
             return -1;
         are_right = 0;
@@ -358,8 +376,21 @@ static int make_frozensets(struct graph_reader *self, size_t count, int is_last)
     return PyErr_Occurred() ? -1 : are_right;
 }
 
+/* Empty a dict or a set by the method of its built-in base, so that no override of the app runs. A failure leaves an
+ * exception set. */
+static void clear_container(PyObject *container)
+{
+    PyTypeObject *base = &PySet_Type;
+    if (PyODict_Check(container))
+        base = &PyODict_Type;
+    else if (PyDict_Check(container))
+        base = &PyDict_Type;
+    Py_XDECREF(PyObject_CallMethod((PyObject *)base, "clear", "O", container));
+}
+
 /* Fill the dicts and sets whose keys were postponed. A key's hash may read another container that is filled here, so
- * a container whose keys turn out to be misplaced is emptied and filled again in the next round. */
+ * a container whose keys turn out to be misplaced is emptied and filled again in the next round. For the same reason,
+ * an exception is final only in the last round. Keys that are still misplaced then are left for the caller to judge. */
 static int fill_keys(struct graph_reader *self, size_t count)
 {
     int is_right = 0;
@@ -369,14 +400,15 @@ static int fill_keys(struct graph_reader *self, size_t count)
         for (size_t at = count; at-- > 0;) {
             struct entry *entry = &self->entries[at];
             PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)at);
-            if (!(entry->needs & KEYS) || (entry->has_keys && !misplaced_key(object) && !PyErr_Occurred()))
+            if (!(entry->needs & KEYS))
+                continue;
+            int are_keys_found = entry->has_keys && !misplaced_key(object) && !PyErr_Occurred();
+            if (are_keys_found)
                 continue;
             PyErr_Clear();
             is_right = 0;
-            if (round > 1) {
-                PyTypeObject *base = PyODict_Check(object) ? &PyODict_Type : PyDict_Check(object) ? &PyDict_Type : &PySet_Type;
-                Py_XDECREF(PyObject_CallMethod((PyObject *)base, "clear", "O", object));
-            }
+            if (round > 1)
+                clear_container(object);
             entry->has_keys = !PyErr_Occurred() && fill_entry(self, at, 1);
             if (!entry->has_keys && round == ROUNDS_MAX)
                 return 0;
@@ -396,11 +428,15 @@ int meet_needs(struct graph_reader *self, size_t count)
     if (!needs)
         return 1;
     self->frozensets = PyList_New(0);
-    /* `result` is that of `make_frozensets`. It starts as 1 if no frozenset was postponed, which skips the loop. */
-    int result = self->frozensets ? !(needs & FROZENSETS) : -1;
-    for (int round = 1; !result; round++)
-        result = make_frozensets(self, count, round == ROUNDS_MAX);
-    return result > 0 && fill_keys(self, count);
+    if (!self->frozensets)
+        return 0;
+    int are_frozensets_right = !(needs & FROZENSETS);
+    for (int round = 1; !are_frozensets_right; round++) {
+        are_frozensets_right = make_frozensets(self, count, round == ROUNDS_MAX);
+        if (are_frozensets_right < 0)
+            return 0;
+    }
+    return fill_keys(self, count);
 }
 
 static int read_serials(struct graph_reader *self, size_t count)
@@ -479,14 +515,20 @@ static int parse_layout(PyObject *described, struct layout *layout)
     layout->shape = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL;
     if (layout->function == Py_None)
         layout->function = NULL;
+    /* The shape needs a part for each stored attribute that is not dropped, and one for each new field. */
     Py_ssize_t parts_count = layout->count + (layout->defaults ? Py_SIZE(layout->defaults) : 0);
     if (layout->is_dropped && flags_count != layout->count)
         return damaged() != NULL;
     for (Py_ssize_t at = 0; at < flags_count; at++)
-        parts_count -= layout->is_dropped[at] != 0;
+        if (layout->is_dropped[at])
+            parts_count--;
     /* No shape is needed if a function takes the attributes, or if there are none. */
-    int has_parts = layout->function || (!parts_count && !layout->defaults) || (layout->shape && layout->shape->count == parts_count);
-    return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
+    int needs_shape = !layout->function && (parts_count || layout->defaults);
+    if (needs_shape && (!layout->shape || layout->shape->count != parts_count))
+        return damaged() != NULL;
+    if (kind < 0 || kind >= KINDS_COUNT)
+        return damaged() != NULL;
+    return 1;
 }
 
 int start_reader(struct graph_reader *self, struct reader bytes, size_t count, PyObject *layouts)

@@ -23,6 +23,9 @@
  * Three functions carry the walk. `write_entry` writes the next entry of the list. `write_whole` writes the parts of
  * one value, each by `write_part`. That writes a scalar or a reference, or calls `write_whole` again for a value
  * without identity.
+ *
+ * The walk also serves callers that only want to know what an actor holds, and drop the bytes (../converting/). They set
+ * the writer's `on_reference`, `values` or `named`, which are NULL for a snapshot.
  */
 #include "serialized_graph.h"
 
@@ -80,7 +83,7 @@ static int write_scalar(struct writer *self, PyObject *value, unsigned int kind)
 
 /* Find the cache entry with the form of a value's class. All constants share the form under None, since they are
  * written by name. */
-static int know_class(struct writer *self, PyObject *value, struct known_class **known)
+static int look_up_class(struct writer *self, PyObject *value, struct known_class **known)
 {
     PyObject *key = is_kept_by_module(value) ? Py_None : (PyObject *)Py_TYPE(value);
     *known = &self->classes[(uintptr_t)key % CLASSES_CACHED];
@@ -115,6 +118,7 @@ static int find_layout(struct writer *self, struct known_class *known, const str
     for (size_t at = 0; new_names && at < attributes->count; at++)
         PyTuple_SET_ITEM(new_names, (Py_ssize_t)at, Py_NewRef(attributes->all[at].name));
     PyObject *new_key = new_names ? PyTuple_Pack(2, PyTuple_GET_ITEM(known->form, 2), new_names) : NULL;
+    /* `layouts` maps (label, names) to (number, names). A new layout gets the next number. */
     PyObject *new_layout = new_key ? Py_BuildValue("nO", PyDict_GET_SIZE(self->layouts), new_names) : NULL;
     PyObject *layout = new_layout ? PyDict_SetDefault(self->layouts, new_key, new_layout) : NULL;
     if (layout) {
@@ -160,7 +164,7 @@ static int write_all(struct writer *self, PyObject *items)
 }
 
 /* Write the keys and values of a dict, a Table or an OrderedDict. */
-static int write_entries(struct writer *self, PyObject *mapping)
+static int write_keys_and_values(struct writer *self, PyObject *mapping)
 {
     if (PyDict_Check(mapping) && !PyODict_Check(mapping)) {
         PyObject *key, *value;
@@ -189,7 +193,7 @@ static int write_object(struct writer *self, struct known_class *known, PyObject
         done = write_part(self, attributes.all[at].value);
     if (attributes.all != attributes.few)
         free(attributes.all);
-    return done && (!entries || write_entries(self, object));
+    return done && (!entries || write_keys_and_values(self, object));
 }
 
 /* Write the head of a container with `count` items, and its one attribute if it has one. */
@@ -247,7 +251,7 @@ static int write_whole(struct writer *self, struct known_class *known, PyObject 
         return write_object(self, known, value);
     case A_DICT:
     case A_TABLE:
-        return begin_container(self, known, value, 2 * (size_t)PyObject_Size(value)) && write_entries(self, value);
+        return begin_container(self, known, value, 2 * (size_t)PyObject_Size(value)) && write_keys_and_values(self, value);
     default:
         return write_items(self, known, value);
     }
@@ -263,7 +267,8 @@ static int write_reference(struct writer *self, PyObject *object)
 {
     size_t number = (size_t)Py_SIZE(self->entries);
     int is_new = 1;
-    if (Py_REFCNT(object) > 1 || self->inline_depth || self->on_reference) {
+    int may_be_met_again = Py_REFCNT(object) > 1 || self->inline_depth;
+    if (may_be_met_again || self->on_reference) {
         size_t count = self->numbers.count;
         struct mapped *entry = map_object(&self->numbers, object, 0, NULL);
         if (!entry)
@@ -287,13 +292,17 @@ static int write_part(struct writer *self, PyObject *value)
     unsigned int kind = kind_of(value);
     if (kind && write_scalar(self, value, kind))
         return 1;
+    /* A scalar that was declined without an exception is a huge integer, which goes on as a leaf. */
+    if (kind && PyErr_Occurred())
+        return 0;
     struct known_class *known;
-    if ((kind && PyErr_Occurred()) || !know_class(self, value, &known))
+    if (!look_up_class(self, value, &known))
         return 0;
     /* The kinds from AN_OBJECT on are those with an identity. */
     if (known->kind >= AN_OBJECT)
         return write_reference(self, value);
-    /* A caller that sets `values` collects the values without identity, and wants each of them visited only once. */
+    /* A caller that sets `values` collects the values without identity, and one that sets `named` collects the classes
+     * and constants. Either wants each of them visited only once. */
     struct object_map *visited = known->kind != A_LEAF ? self->values : NULL;
     if (self->named && (known->key == Py_None || PyType_Check(value)))
         visited = self->named;
@@ -312,31 +321,37 @@ static int write_part(struct writer *self, PyObject *value)
     return done;
 }
 
-/* An object that an upcaster has just made may still need its stand-in, which is then written in its place. All
- * others got theirs when they were adopted. */
+/* Write one entry with all its parts.
+ *
+ * A *stand-in* is an object of leftfold's that the state holds instead of one that it cannot track, such as an
+ * `itertools.count`. A stored object has been replaced already. But an upcaster may just have made such an object, and
+ * its stand-in is then made here, and written instead. */
 int write_entry(struct writer *self, PyObject *entry)
 {
     struct known_class *known;
-    if (!know_class(self, entry, &known))
+    if (!look_up_class(self, entry, &known))
         return 0;
     int is_of_other_class = known->kind == AN_OBJECT && ((struct shape *)known->detail)->type != Py_TYPE(entry);
-    if (!is_of_other_class || !has_stand_in(entry)) {
-        /* A __dict__ that the actor also holds as a dict is written twice: as the object's attributes, and as an
-         * entry. So a value in it is met twice although it has one reference, as in a tuple. */
-        int has_attributes = known->kind == AN_OBJECT && ((struct shape *)known->detail)->traits & HAS_ATTRIBUTES;
-        int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
-        /* The list `entries` and the dict's location are two references, so a third may be an object's __dict__. */
-        int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
-        self->has_shared_dicts |= has_shared_dict;
-        self->has_watched_dicts |= is_watched_dict(entry);
-        self->inline_depth += (size_t)may_repeat;
-        int done = write_whole(self, known, entry);
-        self->inline_depth -= (size_t)may_repeat;
+    if (is_of_other_class && has_stand_in(entry)) {
+        PyObject *new_object = new_stand_in(entry);
+        int done = new_object && write_whole(self, known, new_object);
+        Py_XDECREF(new_object);
         return done;
     }
-    PyObject *new_object = new_stand_in(entry);
-    int done = new_object && write_whole(self, known, new_object);
-    Py_XDECREF(new_object);
+    /* A __dict__ that the actor also holds as a dict is written twice: as the object's attributes, and as an entry.
+     * So a value in it is met twice although it has one reference, as in a tuple. Raising `inline_depth` tells
+     * `write_reference` so. */
+    int has_attributes = known->kind == AN_OBJECT && ((struct shape *)known->detail)->traits & HAS_ATTRIBUTES;
+    int has_shared_dict = has_attributes && Py_REFCNT(attributes_of(entry)) > 1;
+    /* The list `entries` and the dict's location are two references, so a third may be an object's __dict__. */
+    int may_repeat = has_shared_dict || (PyDict_CheckExact(entry) && Py_REFCNT(entry) > 2);
+    self->has_shared_dicts |= has_shared_dict;
+    self->has_watched_dicts |= is_watched_dict(entry);
+    if (may_repeat)
+        self->inline_depth++;
+    int done = write_whole(self, known, entry);
+    if (may_repeat)
+        self->inline_depth--;
     return done;
 }
 
@@ -381,12 +396,13 @@ static const struct mapped *linked_dict(const struct writer *self, PyObject *ent
     return has_dict ? find_object(&self->numbers, attributes_of(entry), 0, NULL) : NULL;
 }
 
-/* The links follow the serials, so the first link writes those if the actor has none. */
-static int write_link(struct writer *self, int *has_begun, size_t holder, size_t dict)
+/* Write a link, which is the numbers of an object and of its __dict__. The links follow the serials, so this first
+ * writes the serials, unless `are_serials_written` says that they are there. */
+static int write_link(struct writer *self, int *are_serials_written, size_t holder, size_t dict)
 {
-    if ((!*has_begun && !write_serials(self)) || !reserve(self, 2 * SCALAR_BYTES_MAX))
+    if ((!*are_serials_written && !write_serials(self)) || !reserve(self, 2 * SCALAR_BYTES_MAX))
         return 0;
-    *has_begun = 1;
+    *are_serials_written = 1;
     return write_positive(&self->at, self->end, holder) && write_positive(&self->at, self->end, dict);
 }
 
@@ -395,15 +411,20 @@ static int write_link(struct writer *self, int *has_begun, size_t holder, size_t
 static int write_ending(struct writer *self)
 {
     struct object_map linked = {0};
-    int has_begun = has_serials(self), done = !has_begun || write_serials(self);
+    int are_serials_written = has_serials(self);
+    int done = are_serials_written ? write_serials(self) : 1;
+    /* Link each object to its __dict__, if that is an entry too. `linked` collects those dicts. */
     for (Py_ssize_t at = 0; done && self->has_shared_dicts && at < Py_SIZE(self->entries); at++) {
         const struct mapped *dict = linked_dict(self, PyList_GET_ITEM(self->entries, at));
-        done = !dict || (map_object(&linked, dict->object, 0, NULL) && write_link(self, &has_begun, (size_t)at, dict->number));
+        if (dict)
+            done = map_object(&linked, dict->object, 0, NULL) && write_link(self, &are_serials_written, (size_t)at, dict->number);
     }
+    /* A __dict__ whose object has left the actor is linked to itself. It has to stay a plain dict after a restart, while
+     * any other stored dict gets a tracked class, and `type` would show the difference. */
     for (Py_ssize_t at = 0; done && self->has_watched_dicts && at < Py_SIZE(self->entries); at++) {
         PyObject *entry = PyList_GET_ITEM(self->entries, at);
         if (is_watched_dict(entry) && !find_object(&linked, entry, 0, NULL))
-            done = write_link(self, &has_begun, (size_t)at, (size_t)at);
+            done = write_link(self, &are_serials_written, (size_t)at, (size_t)at);
     }
     free_objects(&linked);
     return done;

@@ -89,11 +89,11 @@ def _can_change(buffer: Any) -> bool:
 
 def _root_of(buffer: Any) -> object:
     """Find the object that owns a buffer's memory."""
-    while (
-        base := buffer.obj if type(buffer) is memoryview else getattr(buffer, "base", None)
-    ) is not None:
+    while True:
+        base = buffer.obj if type(buffer) is memoryview else getattr(buffer, "base", None)
+        if base is None:
+            return buffer
         buffer = base
-    return buffer
 
 
 # Conflicts
@@ -108,14 +108,16 @@ def find_conflict(placed: list[tuple[Any, int]], is_complete: bool) -> bool:
     """
     by_root: dict[int, dict[tuple[int, int], Any]] = {}
     for buffer, owner in placed:
-        # Buffers can share memory only if they have the same root. If an actor already holds that
-        # root, its pair may be missing from an incomplete list. That is harmless only if the pair
-        # at hand is that very one (`is_own`).
+        # Buffers can share memory only if they have the same *root*, the object that owns the
+        # memory.
         root = _root_of(buffer)
         record = _RECORDS.get(id(root))
-        is_own = record is not None and root is buffer and record.owner == owner
-        if not is_complete and record is not None and record.owner != NEW and not is_own:
-            return True
+        if not is_complete and record is not None and record.owner != NEW:
+            # An actor already holds the root, and that pair may be missing from the list. So there
+            # may be a conflict, unless the pair at hand is that very one.
+            is_same_pair = root is buffer and record.owner == owner
+            if not is_same_pair:
+                return True
         by_root.setdefault(id(root), {})[id(buffer), owner] = buffer
     for group in (group for group in by_root.values() if len(group) > 1):
         if not is_complete:
@@ -141,6 +143,8 @@ def _refuse_overlap(buffers: Iterable[Any]) -> None:
     compared, since each row of a large matrix may be stored as a view."""
     numpy: Any = import_module("numpy")
     bounds_of = import_module("numpy.lib.array_utils").byte_bounds
+    # The views are taken by their first address. These are the earlier ones that end after the
+    # start of the current one, each with its end.
     reaching: list[tuple[Any, int]] = []
     arrays: list[Any] = [numpy.asarray(each) for each in buffers]
     for array in sorted(arrays, key=bounds_of):
@@ -277,8 +281,8 @@ def _restore_array(array: Any, parts: Parts, present: Parts) -> None:
     _, dtype, shape, order, is_writable = parts
     former = from_parts(parts)
     array.flags.writeable = True
-    # Compare with the present dtype and order.
-    if (dtype, order) != (present[1], present[3]):
+    _, present_dtype, _, present_order, _ = present
+    if (dtype, order) != (present_dtype, present_order):
         _reset_layout(array, former.dtype, order)
     if array.shape != shape:
         array.resize(shape, refcheck=False)
@@ -292,6 +296,7 @@ def _reset_layout(array: Any, dtype: Any, order: str) -> None:
     The shape has to be small, because `__setstate__` copies the bytes only if there are few. Given
     more, it would make the array a view of them.
     """
+    # NumPy's state is (version, shape, dtype, whether the order is Fortran's, data).
     array.__setstate__((1, (2, 2), dtype, order == "F", bytes(4 * dtype.itemsize)))
     if array.dtype != dtype:  # It has chosen the machine's byte order.
         with catch_warnings(action="ignore"):

@@ -142,13 +142,15 @@ def why_not_plain(cls: type) -> str:
     for base in filter(is_compiled, cls.__mro__):
         # A base whose instances are larger than an `object` keeps data outside of attributes.
         if base.__basicsize__ > object.__basicsize__ and base not in (dict, SimpleNamespace):
-            instead = {list: "UserList", str: "UserString"}.get(
-                base, "dict" if dict in base.__mro__ else ""
-            )
             if issubclass(base, BaseException):
                 return "store its text, or the data that it is made from"
-            other = f", or derive from {instead}" if instead else ""
-            return f"keep the {base.__name__} in an attribute instead of deriving from it{other}"
+            plain_base = {list: "UserList", str: "UserString"}.get(
+                base, "dict" if dict in base.__mro__ else ""
+            )
+            alternative = f", or derive from {plain_base}" if plain_base else ""
+            return (
+                f"keep the {base.__name__} in an attribute instead of deriving from it{alternative}"
+            )
     return ""
 
 
@@ -163,9 +165,11 @@ def slot_owners(cls: type) -> dict[str, type]:
     """Map the name of each slot of a class to the base that defines the slot."""
     owners: dict[str, type] = {}
     for base in reversed(cls.__mro__):
-        for name, member in () if is_compiled(base) else vars(base).items():
-            if type(member) is MemberDescriptorType and member.__name__ == name:
-                owners[name] = member.__objclass__
+        if not is_compiled(base):
+            for name, member in vars(base).items():
+                if type(member) is MemberDescriptorType and member.__name__ == name:
+                    owners[name] = member.__objclass__
+        # Add the slots whose descriptors leftfold has replaced, in order to see their writes.
         owners |= vars(base).get("__watched_slots__", {})
     return owners
 

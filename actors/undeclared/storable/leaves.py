@@ -10,6 +10,10 @@ how to take a value apart and how to rebuild it:
 The parts are scalars, classes, other leaves and tuples. Snapshots hold them, so a row must never
 change. A row also serves the app's subclasses of its class, which is why `build` takes the
 class.
+
+`leaf_of` finds the row for a class. It also covers the classes that are not in the table: enums,
+and the values of pathlib, pydantic and NumPy. The private functions come in pairs, of which one
+takes a value apart and the other builds it.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -44,9 +48,10 @@ class Leaf(NamedTuple):
     build: Callable[[Any, Any], Any]
     """Rebuilds a value from its class and its parts."""
     is_total: bool = True
-    """Whether `parts` takes every value."""
+    """Whether `parts` accepts every value of the class, and so never raises."""
     is_global: bool = False
-    """Whether its values belong to the process, so that their attributes are no state."""
+    """Whether the whole process shares each value, as it does an enum's member or a logger. The
+    attributes of such a value are no part of the state."""
 
 
 def _is_parsed_zone(cls: type) -> bool:
@@ -63,7 +68,7 @@ def _datetime_parts(at: datetime) -> tuple[Any, ...]:
     return at.year, at.month, at.day, *_time_parts(at)
 
 
-def _clock(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+def _clock_row(base: Any, parts: Callable[[Any], Any]) -> Leaf:
     """Make the row of `time` or `datetime`, whose last two parts are the zone and the fold."""
 
     def build(cls: type, parts: tuple[Any, ...]) -> Any:
@@ -74,7 +79,7 @@ def _clock(base: Any, parts: Callable[[Any], Any]) -> Leaf:
     return Leaf(parts, build, is_total=False)
 
 
-def _uuid(cls: type[UUID], data: bytes) -> UUID:
+def _build_uuid(cls: type[UUID], data: bytes) -> UUID:
     made = object.__new__(cls)
     UUID.__init__(made, bytes=data)
     return made
@@ -91,7 +96,7 @@ def _member_parts(member: enum.Enum) -> tuple[str, int | str | None]:
     return member._name_, value if type(value) in (int, str) else None
 
 
-def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.Enum:
+def _build_member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.Enum:
     name, value = parts
     if name in cls.__members__:
         return cls[name]
@@ -104,13 +109,14 @@ def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.E
 
 def _flag_parts(flags: enum.Flag) -> tuple[Any, ...]:
     """Return the bits of a flag that belong to no member, followed by the names of its members."""
-    members = [*filter(None, flags)]
-    return flags._value_ - sum(member._value_ for member in members), *(m._name_ for m in members)
+    members = [member for member in flags if member]
+    unnamed_bits = flags._value_ - sum(member._value_ for member in members)
+    return unnamed_bits, *(member._name_ for member in members)
 
 
-def _flags(cls: type[enum.Flag], parts: tuple[Any, ...]) -> enum.Flag:
-    rest, *names = parts
-    return cls(rest + sum(_member(cls, (name, None))._value_ for name in names))
+def _build_flags(cls: type[enum.Flag], parts: tuple[Any, ...]) -> enum.Flag:
+    unnamed_bits, *names = parts
+    return cls(unnamed_bits + sum(_build_member(cls, (name, None))._value_ for name in names))
 
 
 def _getter_parts(getter: Any) -> tuple[Any, ...]:
@@ -129,26 +135,26 @@ def _hint_parts(hint: Any) -> tuple[Any, ...]:
     return hint.__origin__, *arguments
 
 
-def _hint(_: type, parts: tuple[Any, ...]) -> Any:
+def _build_hint(_: type, parts: tuple[Any, ...]) -> Any:
     origin: Any = Union if parts[0] is None else parts[0]
     return origin[parts[1:]]
 
 
-def _variable(_: type, parts: tuple[str, bool]) -> Any:
+def _build_type_variable(_: type, parts: tuple[str, bool]) -> Any:
     make: Any = TypeVar
     return make(parts[0], infer_variance=parts[1])
 
 
 class _Generic[T]:
-    pass
+    """Exists only so that `type(_Generic[int])` gives the private class of such type hints."""
 
 
-def _of_one(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+def _one_part_row(base: Any, parts: Callable[[Any], Any]) -> Leaf:
     """Make the row of a class whose `__new__` takes the one part."""
     return Leaf(parts, base.__new__)
 
 
-def _of_several(base: Any, *names: str) -> Leaf:
+def _attributes_row(base: Any, *names: str) -> Leaf:
     """Make the row of a class whose `__new__` takes the values of these attributes."""
     return Leaf(operator.attrgetter(*names), lambda cls, parts: base.__new__(cls, *parts))
 
@@ -164,7 +170,7 @@ def _logger_name(logger: logging.Logger) -> str:
     return _text(logger.name)
 
 
-def _called(cls: Any, parts: Any) -> Any:
+def _build_by_call(cls: Any, parts: Any) -> Any:
     return cls(parts)
 
 
@@ -182,32 +188,36 @@ def leaves() -> dict[type, Leaf]:
     networks = ipaddress.IPv4Network, ipaddress.IPv6Network
     interfaces = ipaddress.IPv4Interface, ipaddress.IPv6Interface
     return {
+        # A plain int, float, str or bytes is a scalar, and needs no row. These four rows serve
+        # subclasses, and ints beyond 64 bits.
         int: Leaf(hex, lambda cls, text: int.__new__(cls, text, 16)),
-        float: _of_one(float, float.__float__),
+        float: _one_part_row(float, float.__float__),
         str: Leaf(_text, str.__new__, is_total=False),
-        bytes: _of_one(bytes, bytes.__bytes__),
-        complex: _of_several(complex, "real", "imag"),
-        Decimal: _of_one(Decimal, Decimal.__str__),
-        Fraction: _of_several(Fraction, "numerator", "denominator"),
-        UUID: Leaf(operator.attrgetter("bytes"), _uuid),
-        datetime: _clock(datetime, _datetime_parts),
-        time: _clock(time, _time_parts),
-        date: _of_several(date, "year", "month", "day"),
-        timedelta: _of_several(timedelta, "days", "seconds", "microseconds"),
+        bytes: _one_part_row(bytes, bytes.__bytes__),
+        complex: _attributes_row(complex, "real", "imag"),
+        Decimal: _one_part_row(Decimal, Decimal.__str__),
+        Fraction: _attributes_row(Fraction, "numerator", "denominator"),
+        UUID: Leaf(operator.attrgetter("bytes"), _build_uuid),
+        datetime: _clock_row(datetime, _datetime_parts),
+        time: _clock_row(time, _time_parts),
+        date: _attributes_row(date, "year", "month", "day"),
+        timedelta: _attributes_row(timedelta, "days", "seconds", "microseconds"),
         timezone: zone,
         ZoneInfo: zone,
-        range: _of_several(range, "start", "stop", "step"),
+        range: _attributes_row(range, "start", "stop", "step"),
         re.Pattern: Leaf(_pattern_parts, lambda _, parts: re.compile(*parts), is_total=False),
         logging.Logger: logger,
         logging.RootLogger: logger,
         operator.attrgetter: getter,
         operator.itemgetter: getter,
         TypeVar: Leaf(
-            operator.attrgetter("__name__", "__infer_variance__"), _variable, is_global=True
+            operator.attrgetter("__name__", "__infer_variance__"),
+            _build_type_variable,
+            is_global=True,
         ),
-        **dict.fromkeys(hints, Leaf(_hint_parts, _hint, is_total=False, is_global=True)),
-        **dict.fromkeys((*addresses, *networks, *interfaces), Leaf(str, _called)),
-        PurePosixPath: Leaf(lambda path: _text(str(path)), _called, is_total=False),
+        **dict.fromkeys(hints, Leaf(_hint_parts, _build_hint, is_total=False, is_global=True)),
+        **dict.fromkeys((*addresses, *networks, *interfaces), Leaf(str, _build_by_call)),
+        PurePosixPath: Leaf(lambda path: _text(str(path)), _build_by_call, is_total=False),
     }
 
 
@@ -226,17 +236,19 @@ def _pydantic_leaf(cls: type) -> Leaf | None:
     """Return the row of a pydantic class, or None. These rows are not in `leaves`, since an app may
     import pydantic at any time, or never."""
     if _is_parsed_zone(cls):
-        return Leaf(lambda zone: int(zone.utcoffset(None).total_seconds()), _called)
+        return Leaf(lambda zone: int(zone.utcoffset(None).total_seconds()), _build_by_call)
     if (cls.__module__, cls.__name__) == ("pydantic.types", "SecretStr"):
-        return Leaf(lambda secret: _text(secret.get_secret_value()), _called, is_total=False)
-    return Leaf(str, _called) if cls.__module__ == "pydantic.networks" and is_url(cls) else None
+        return Leaf(lambda secret: _text(secret.get_secret_value()), _build_by_call, is_total=False)
+    return (
+        Leaf(str, _build_by_call) if cls.__module__ == "pydantic.networks" and is_url(cls) else None
+    )
 
 
 def _numpy_parts(scalar: Any) -> tuple[str, bytes]:
     return scalar.dtype.str, scalar.tobytes()
 
 
-def _numpy_scalar(cls: Any, parts: tuple[str, bytes]) -> Any:
+def _build_numpy_scalar(cls: Any, parts: tuple[str, bytes]) -> Any:
     dtype, data = parts
     scalar = sys.modules["numpy"].frombuffer(data, dtype)[0]
     return scalar if type(scalar) is cls else cls(scalar)
@@ -246,14 +258,16 @@ def later_leaf(cls: type) -> Leaf | None:
     """Return the row of a path or of a NumPy scalar, or None. These classes were added later
     than the others, so storing them needs the rule `more_kinds_stored`."""
     if cls.__module__ == "pathlib" and cls.__name__ in ("PosixPath", "WindowsPath"):
-        return Leaf(lambda path: _text(str(path)), _called, is_total=False)
+        return Leaf(lambda path: _text(str(path)), _build_by_call, is_total=False)
     if cls.__module__ != "numpy" or not issubclass(cls, sys.modules["numpy"].generic):
         return None
     if issubclass(cls, str | bytes):
-        return Leaf(_text if issubclass(cls, str) else bytes.__bytes__, _called, is_total=False)
+        return Leaf(
+            _text if issubclass(cls, str) else bytes.__bytes__, _build_by_call, is_total=False
+        )
     # The bytes of a long double depend on the machine.
     is_portable = "longdouble" not in cls.__name__ and cls.__name__ != "void"
-    return Leaf(_numpy_parts, _numpy_scalar, is_total=False) if is_portable else None
+    return Leaf(_numpy_parts, _build_numpy_scalar, is_total=False) if is_portable else None
 
 
 def has_own_row(cls: type) -> bool:
@@ -272,7 +286,7 @@ def leaf_of(cls: type) -> Leaf | None:
     """Return the row of a class or of its nearest base that has one, or None if the class is not
     a leaf."""
     if issubclass(cls, enum.Flag):
-        return Leaf(_flag_parts, _flags, is_global=True)
+        return Leaf(_flag_parts, _build_flags, is_global=True)
     if issubclass(cls, enum.Enum):
-        return Leaf(_member_parts, _member, is_total=False, is_global=True)
+        return Leaf(_member_parts, _build_member, is_total=False, is_global=True)
     return later_leaf(cls) or leaves().get(base_of(cls)) or _pydantic_leaf(cls)

@@ -43,17 +43,20 @@ class StoredOrder(dict[Any, Any]):
         keys."""
         if last and _native.move_to_end(self, key):
             return
-        # The stored key may be another, equal object.
+        # C has not made the move, so the key is removed and inserted again. The dict must keep its
+        # own key object, which may only be equal to the given one.
         if type(key) not in (int, str, bytes) and key in self:
             key = self._stored(key)
-        # If the key is already at that end, leave the dict alone.
-        if RUNNING_ENTRY.rules.builtins_followed and [
-            *islice(reversed(self) if last else self, 1)
-        ] == [key]:
-            return  # Inserting it again would fail a running loop over the dict.
+        # Leave a key alone that is at that end already. Inserting it again would fail a running
+        # loop over the dict, as it does under older rules.
+        if RUNNING_ENTRY.rules.builtins_followed:
+            key_at_end = [*islice(reversed(self) if last else self, 1)]  # Empty for an empty dict.
+            if key_at_end == [key]:
+                return
         self[key] = self.pop(key)
         if last:
             return
+        # A dict can only append, so a key gets to the front by moving all others behind it.
         _native.note_cost(Cost.MOVED_KEYS, len(self))
         for other in [*self][:-1]:
             self[other] = self.pop(other)
@@ -142,7 +145,7 @@ class StoredCount:
         numbers = re.fullmatch(r"count\((-?\d+)(?:, (-?\d+))?\)", repr(original))
         if numbers is None:  # A count reveals its position only in its repr.
             raise TypeError("a stored count takes only ints: keep the next number in an attribute")
-        self.next, self.step = map(int, numbers.groups("1"))
+        self.next, self.step = map(int, numbers.groups("1"))  # The repr omits a step of 1.
 
     @property
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]

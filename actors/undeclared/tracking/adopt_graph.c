@@ -3,6 +3,10 @@
  *
  *     self.hero = self.party[0] = DEFAULTS["hero"]  # Something outside of the state refers to it too.
  *
+ * To *adopt* a value is to make it a part of an actor's state, so that later writes to it are logged. A value has an
+ * *identity* if all references to it must lead to one object, as with a list or an instance. An *owner number* tells
+ * which actor holds an object, and `adoption.owner` is that of the actor that is adopting.
+ *
  * If the state held that very object, a write from outside would change this replica alone. But a separate copy for
  * each location would turn one hero into two. So there are three cases:
  *
@@ -43,10 +47,10 @@ static struct object_map copies;
 static PyObject *waiting;
 /* A list of the dicts and sets whose newest keys are yet to be adopted. `new_keys` maps each of them to its shape
  * (`value`) and to the count of those keys (`number`). */
-static PyObject *keyed;
+static PyObject *containers_with_new_keys;
 static struct object_map new_keys;
 /* A list of the keys whose hashes are to be recorded (stored_keys.c) once all their parts are adopted. */
-static PyObject *unnoted;
+static PyObject *keys_to_note;
 
 /* Append to one of the lists above, each of which is NULL while it is empty. */
 static int append_to(PyObject **list, PyObject *item)
@@ -67,7 +71,7 @@ static int add_new_keys(const struct shape *shape, PyObject *container, size_t c
     int is_listed = entry->number > 0;
     entry->number += count;
     Py_XSETREF(entry->value, Py_NewRef((PyObject *)shape));
-    return is_listed || append_to(&keyed, container);
+    return is_listed || append_to(&containers_with_new_keys, container);
 }
 
 /* A plain leaf, such as a str, needs no adoption. But the keys are popped from the end of the dict, so once an
@@ -79,7 +83,7 @@ int count_new_key(const struct shape *shape, PyObject *container, PyObject *key)
     return add_new_keys(shape, container, 1);
 }
 
-int note_after_adoption(PyObject *key) { return append_to(&unnoted, key); }
+int note_after_adoption(PyObject *key) { return append_to(&keys_to_note, key); }
 
 /* Remove a dict's newest `count` entries, and return them as a list of (key, value), newest first. */
 static PyObject *pop_newest(PyObject *dict, size_t count)
@@ -125,7 +129,10 @@ static int put_back(PyObject *container, PyObject *dict, PyObject *keys, PyObjec
 {
     for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
         PyObject *key = PyList_GET_ITEM(keys, at), *item = PyList_GET_ITEM(items, Py_SIZE(items) - 1 - at);
-        if (!append_entry(dict, key, PyTuple_GET_ITEM(item, 1)) || !(kind_of(key) || note_after_adoption(key)))
+        if (!append_entry(dict, key, PyTuple_GET_ITEM(item, 1)))
+            return 0;
+        int is_scalar = kind_of(key) != 0; /* its hash cannot change, and need not be recorded */
+        if (!is_scalar && !note_after_adoption(key))
             return 0;
         if (container != dict && PySet_Add(container, key) < 0)
             return 0;
@@ -142,6 +149,7 @@ static int adopt_newest_keys(PyObject *container)
     size_t count = entry->number;
     entry->number = 0;
     adoption.owner = owner_number(container);
+    /* A set has no order of its own. Its members are also the keys of a dict, which is its note (owners.h). */
     PyObject *dict = PyDict_Check(container) ? container : note_of(container);
     if (!is_actors(adoption.owner) || !dict)
         return 1;
@@ -189,6 +197,8 @@ static PyObject *adopted_attributes(const struct shape *shape, PyObject *dict)
     return new_copy;
 }
 
+/* Watch an object's __dict__, and adopt its values. If anything else refers to the dict, and the actor does not own it
+ * yet, the object first gets a copy. */
 int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth)
 {
     PyObject *dict = attributes_of(object);
@@ -229,6 +239,7 @@ static int is_own_member(PyObject *member)
     return is_own;
 }
 
+/* Queue all members of an undeclared set if any of them needs adopting, so that they keep their order. */
 static int adopt_undeclared_members(const struct shape *shape, PyObject *set)
 {
     PyObject *order = note_of(set), *member;
@@ -258,7 +269,7 @@ int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
         return adopt_deque_items(shape->parts[0].shape, value, 0, PY_SSIZE_T_MAX, depth);
     case DICT:
         return (!(shape->traits & HAS_FACTORY) || adopt_factory(shape, value)) && adopt_entries(shape, value, depth);
-    default:
+    default: /* a set */
         return shape->traits & IS_UNDECLARED ? adopt_undeclared_members(shape, value) : adopt_keys(shape, value, depth);
     }
 }
@@ -274,6 +285,14 @@ int adopt_waiting(void)
     return done;
 }
 
+/* Make the writes to a value logged, and give it the actor's owner number. Its parts are left to the caller. `original`
+ * is the value itself, or the object of which it is a copy. There are three ways to track a container:
+ *
+ * - An undeclared set gets a dict that keeps the order of its members.
+ * - A dict that has been an object's __dict__ stays a plain dict when its actor is read or copied, and is watched.
+ * - Any other container gets the subclass that logs its writes.
+ *
+ * An instance gets its serial, which is its lasting number within the actor (serials.c). */
 int claim(const struct shape *shape, PyObject *value, PyObject *original)
 {
     if (shape->kind == SET && shape->traits & IS_UNDECLARED) {
@@ -362,6 +381,8 @@ static PyObject *original_of(PyObject *value)
     return entry ? entry->value : value;
 }
 
+/* Return the object that the adopting actor already has for this value, borrowed, or NULL. That is the actor's copy of
+ * the value, or the actor's own original if the value is another actor's copy of it. */
 PyObject *known_copy(const struct shape *shape, PyObject *value)
 {
     PyObject *original = original_of(value);
@@ -390,6 +411,7 @@ static int can_be_taken(const struct shape *shape, PyObject *value)
         return 0;
     if (PyDict_CheckExact(value) && is_actors(owner_number(value))) /* a former __dict__ is watched, and would log each write twice */
         return 0;
+    /* A single reference is that of the value's location. Nothing outside of a freshly read actor refers to its objects. */
     return Py_REFCNT(value) == 1 || (adoption.is_loading && !owner_number(value));
 }
 
@@ -397,8 +419,9 @@ static int can_be_taken(const struct shape *shape, PyObject *value)
  * from it if it was converted, and is then a new object, which needs no further copy. */
 int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject *value, size_t depth, PyObject **new_value)
 {
-    if (original == value && is_own(shape, value)) {
-        if (is_marking)
+    int is_converted = original != value;
+    if (!is_converted && is_own(shape, value)) {
+        if (is_marking) /* a search for garbage is running, and may have passed this location (unreachable.c) */
             note_reached(value);
         return 1;
     }
@@ -407,12 +430,12 @@ int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject 
         *new_value = Py_NewRef(known);
         return 1;
     }
-    if (original == value && can_be_taken(shape, value))
+    if (!is_converted && can_be_taken(shape, value))
         return take_over(shape, value, value, depth);
-    *new_value = original == value ? shallow_copy(shape, value) : Py_NewRef(value);
+    *new_value = is_converted ? Py_NewRef(value) : shallow_copy(shape, value);
     int done = *new_value != NULL;
     /* Remember the copy in both directions. A conversion counts as a copy only if the original's identity matters. */
-    if (done && (original == value || is_mutable_container(original) || has_stand_in(original))) {
+    if (done && (!is_converted || is_mutable_container(original) || has_stand_in(original))) {
         original = original_of(original);
         done = remember(original, adoption.owner, shape, *new_value) && remember(*new_value, 0, NULL, original);
     }
@@ -422,13 +445,15 @@ int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject 
     return 0;
 }
 
+/* Adopt a bytearray or a NumPy array. buffers.py decides whether it is copied, and `copies` remembers the copy. */
 int adopt_buffer(PyObject *buffer, PyObject **new_value)
 {
     const struct mapped *known = find_object(&copies, original_of(buffer), adoption.owner, NULL);
     PyObject *new_stored = known ? Py_NewRef(known->value) : adopted_buffer(buffer);
     if (!new_stored) /* it was written to an object that has left the state since */
         return ignore_wrong_value();
-    int done = known || new_stored == buffer || remember(original_of(buffer), adoption.owner, NULL, new_stored);
+    int is_new_copy = !known && new_stored != buffer;
+    int done = is_new_copy ? remember(original_of(buffer), adoption.owner, NULL, new_stored) : 1;
     if (done && new_stored != buffer)
         *new_value = new_stored;
     else
@@ -467,21 +492,21 @@ int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner
 int adopt_new_keys(void)
 {
     int done = 1;
-    for (Py_ssize_t at = 0; done && keyed && at < Py_SIZE(keyed); at++)
-        done = may_go_on(adopt_newest_keys(PyList_GET_ITEM(keyed, at))) && adopt_waiting();
-    Py_CLEAR(keyed);
+    for (Py_ssize_t at = 0; done && containers_with_new_keys && at < Py_SIZE(containers_with_new_keys); at++)
+        done = may_go_on(adopt_newest_keys(PyList_GET_ITEM(containers_with_new_keys, at))) && adopt_waiting();
+    Py_CLEAR(containers_with_new_keys);
     return done;
 }
 
 int end_adoption(int done)
 {
     done = done && adopt_new_keys();
-    for (Py_ssize_t at = 0; done && unnoted && at < Py_SIZE(unnoted); at++)
-        done = note_hashes(PyList_GET_ITEM(unnoted, at));
+    for (Py_ssize_t at = 0; done && keys_to_note && at < Py_SIZE(keys_to_note); at++)
+        done = note_hashes(PyList_GET_ITEM(keys_to_note, at));
     adoption = (struct adoption){0};
-    Py_CLEAR(unnoted);
+    Py_CLEAR(keys_to_note);
     Py_CLEAR(waiting);
-    Py_CLEAR(keyed);
+    Py_CLEAR(containers_with_new_keys);
     clear_objects(&new_keys);
     clear_objects(&copies);
     return done;

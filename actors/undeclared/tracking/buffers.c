@@ -5,6 +5,9 @@
  * Python compare their buffers with the copies. Each difference is then logged as a callback that restores the
  * former bytes.
  *
+ * An *owner* is the number of the actor that holds a buffer (owners.h). The buffers that the running command has stored
+ * have no actor yet, and are recorded under the owner 0.
+ *
  * A process that has stored no buffer pays only for a look at an empty dict.
  */
 #include "graph.h"

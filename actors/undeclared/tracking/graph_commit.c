@@ -6,6 +6,11 @@
  * found by the check.
  *
  * The last part of the file decides whether a new actor begins as a graph, and makes it one.
+ *
+ * A *graph* is an actor whose objects may be shared or undeclared, and any other actor is a *tree*. Only a graph has an
+ * *owner number*, which its objects share (owners.h). A *conflict* is a state that a restart would not restore, such as
+ * one object in two actors (conflict_search.c). To *adopt* a value is to make it a tracked part of its actor
+ * (adopt_graph.c). A *constant* is an object that no handler may change, and has the owner number CONSTANT.
  */
 #include "graph.h"
 #include "module_watch.h"
@@ -36,7 +41,7 @@ static int make_room(size_t count)
 }
 
 /* Return whether a touched actor is still in the state. The command may have deleted or replaced it. */
-static int exists(const struct visit *visit)
+static int is_still_stored(const struct visit *visit)
 {
     const uint8_t *key = (uint8_t *)PyBytes_AS_STRING(visit->key);
     return table_object(visit->actors->instances, key, (uint32_t)Py_SIZE(visit->key)) == visit->object;
@@ -49,9 +54,10 @@ static int list_live_actors(const struct visits *touched)
     int done = make_room(touched->count);
     live.count = 0;
     for (const struct visit *visit = touched->all; done && visit < touched->all + touched->count; visit++) {
-        if (!exists(visit) || find_object(&listed, visit->object, 0, NULL))
+        if (!is_still_stored(visit) || find_object(&listed, visit->object, 0, NULL))
             continue;
-        done = touched->count == 1 || map_object(&listed, visit->object, 0, NULL);
+        if (touched->count > 1) /* a single visit cannot be repeated */
+            done = map_object(&listed, visit->object, 0, NULL) != NULL;
         live.visits[live.count] = visit;
         live.instances[live.count++] = visit->object;
     }
@@ -64,7 +70,7 @@ static int list_live_actors(const struct visits *touched)
 /* Return whether a logged change to a constant is no reason to fail the command here. That holds in two cases, and
  * only while the app's modules are watched, as they are since cluster version 18:
  *
- * - The change writes nothing, as when a key's hash is recorded. `log_uncounted` marks such a change by `at`.
+ * - The change writes nothing, as when a key's hash is recorded. Such a change has the log's address in `at`.
  * - The object belongs to a module, so module_watch/ judges the write.
  */
 static int is_harmless(const struct undo_log *log, const struct change *change)
@@ -84,10 +90,13 @@ int check_constants(const struct undo_log *log)
 static int give_verdict(struct transaction *self)
 {
     PyObject *new_actors = PyList_New(0);
-    running_costs[COST_NEW_CLASSES] += self->log.has_new_class != 0;
+    /* `running_costs` counts the reasons for this slow search. */
+    if (self->log.has_new_class)
+        running_costs[COST_NEW_CLASSES]++;
     for (size_t at = 0; new_actors && at < live.count; at++) {
         const struct visit *visit = live.visits[at];
-        running_costs[COST_DEEP_KEYS] += may_have_keys(owner_number(visit->object), DEEP_KEYS) != 0;
+        if (may_have_keys(owner_number(visit->object), DEEP_KEYS))
+            running_costs[COST_DEEP_KEYS]++;
         struct shape *shape = class_shape(&self->log, Py_TYPE(visit->object));
         append_or_clear(&new_actors, Py_BuildValue("((OO)OO)", visit->actors->actor, visit->key, shape, visit->object));
     }
@@ -120,7 +129,10 @@ static int prepare_keys(const struct undo_log *log)
     for (const struct change *change = log->changes; change < log->changes + log->count; change++) {
         if (!renew_note(change))
             return 0;
-        const struct shape *shape = change->added && is_actors(owner_number(change->owner)) ? shape_gaining_key(log, change) : NULL;
+        if (!change->added || !is_actors(owner_number(change->owner)))
+            continue;
+        const struct shape *shape = shape_gaining_key(log, change);
+        /* After a change of class, the whole actor is adopted anew, with all its keys. */
         if (shape && !log->has_new_class && !count_new_key(shape, change->owner, change->key))
             return 0;
     }
@@ -146,19 +158,23 @@ int commit_graphs(struct transaction *self)
     int done = prepare_keys(log);
     done = commit_changes(log) && done;
     /* Then adopt a whole actor if it was a tree, which has no owner number, or if an object has changed its class. */
-    copies_constants = 1;
+    copies_constants = 1; /* this makes adopt_value.c copy frozen records too */
     for (size_t at = 0; done && at < live.count; at++) {
         PyObject *instance = live.instances[at];
         const struct shape *shape = class_shape(log, Py_TYPE(instance));
         adoption.former_owner = owner_number(instance);
-        if (has_new_class || !adoption.former_owner)
-            done = adopt_as_graph(shape, instance, new_owner()) && (!has_new_class || adopt_new_keys());
+        int was_tree = !adoption.former_owner;
+        if (has_new_class || was_tree)
+            done = adopt_as_graph(shape, instance, new_owner());
+        if (done && has_new_class)
+            done = adopt_new_keys();
         if (!(flags_inside(shape) & (IS_MUTABLE | NEEDS_OWNER))) /* it could never be more than a tree */
             forget_object(instance);
         adoption.former_owner = 0;
     }
     /* Finally give serials (serials.c) to the new objects, and to all objects of an actor that has none yet. */
-    done = number_arrivals(end_adoption(done), live.instances, live.count);
+    done = end_adoption(done);
+    done = number_arrivals(done, live.instances, live.count);
     copies_constants = 0;
     for (size_t at = 0; done && gives_serials && at < live.count; at++)
         done = begin_serials(class_shape(log, Py_TYPE(live.instances[at])), live.instances[at]);
@@ -172,9 +188,12 @@ static int has_records(const struct shape *shape, PyObject *instance)
 {
     for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
         PyObject *value = get_field(instance, field);
-        if (!value || kind_of(value) || (field->shape->flags & (IS_MUTABLE | HAS_RECORDS)) != (IS_MUTABLE | HAS_RECORDS))
+        if (!value || kind_of(value)) /* unset, or a scalar */
             continue;
-        if (!is_mutable_container(value) || PyObject_Size(value))
+        if (!(field->shape->flags & IS_MUTABLE) || !(field->shape->flags & HAS_RECORDS))
+            continue;
+        int is_empty_container = is_mutable_container(value) && PyObject_Size(value) == 0;
+        if (!is_empty_container)
             return 1;
     }
     return 0;
@@ -189,7 +208,7 @@ int begins_as_graph(const struct shape *shape, PyObject *instance)
 
 /* Unset the fields whose values cannot be stored. Return a list with one item for each field: a 1-tuple with the
  * removed value, or None. */
-static PyObject *without_wrong_values(const struct shape *shape, PyObject *instance)
+static PyObject *take_out_wrong_values(const struct shape *shape, PyObject *instance)
 {
     PyObject *new_values = PyList_New(0);
     for (const struct part *field = shape->parts; new_values && field < shape->parts + shape->count; field++) {
@@ -198,19 +217,24 @@ static PyObject *without_wrong_values(const struct shape *shape, PyObject *insta
         PyObject *value = get_field(instance, field);
         int is_valid = !value || check_value(&check, field->shape, value, 0);
         free_objects(&graph.seen);
-        int done = is_valid || ignore_wrong_value();
-        append_or_clear(&new_values, !done ? NULL : is_valid ? Py_NewRef(Py_None) : PyTuple_Pack(1, value));
+        PyObject *new_item = NULL;
+        if (is_valid)
+            new_item = Py_NewRef(Py_None);
+        else if (ignore_wrong_value())
+            new_item = PyTuple_Pack(1, value);
+        append_or_clear(&new_values, new_item);
         if (new_values && !is_valid && !set_field(instance, field, NULL))
             Py_CLEAR(new_values);
     }
     return new_values;
 }
 
-/* The wrong values are taken out during the adoption, and put back afterwards. They get no owner number, so the
- * commit still checks them if the handler has not replaced them. */
+/* Make an actor a graph, outside of a commit. A field may still have a *wrong* value, which does not fit its type or
+ * cannot be stored. The wrong values are taken out during the adoption, and put back afterwards. They get no owner
+ * number, so the commit still checks them if the handler has not replaced them. */
 int adopt_whole(const struct shape *shape, PyObject *instance)
 {
-    PyObject *new_wrong = without_wrong_values(shape, instance);
+    PyObject *new_wrong = take_out_wrong_values(shape, instance);
     if (!new_wrong)
         return 0;
     PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), shape, instance);

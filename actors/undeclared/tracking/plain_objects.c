@@ -14,8 +14,19 @@
  *
  * An *undeclared* value is one whose type no field declares. An *owner number* says which actor holds an object, and is
  * CONSTANT for an object that a module holds. A *shape* describes a type, and a *location* is a field, an item or a
- * key. A *stand-in* is an instance of one of leftfold's classes that is stored in place of a value that cannot be
- * tracked, such as a closure.
+ * key. A location has a shape too, which says what it may hold, and a parameter called `location` is that shape. A
+ * *stand-in* is an instance of one of leftfold's classes that is stored instead of a value that cannot be tracked, such
+ * as a closure.
+ *
+ * The first half of the file has the helpers that all C for graphs uses:
+ *
+ * - Shapes: `undeclared_shape_of` finds the shape of an undeclared value.
+ * - Stand-ins: which values need one, and how it is made.
+ * - Rules: whether the cluster version allows the kinds of values that became storable later.
+ * - Objects: an object's __dict__, a defaultdict's factory, and a set's members.
+ * - Parts: `visit_parts_of` calls a function for each value directly inside another.
+ *
+ * The second half logs the writes: first by the watcher, and then the assignments to __dict__ and to __class__.
  */
 #include "graph.h"
 
@@ -37,7 +48,7 @@ PyObject *bound_object(PyObject *method)
 }
 
 /* Return the shape of an undeclared class, borrowed from `shapes`, or NULL if the class has none. An exception is
- * cleared, since the caller then asks the location's function, which raises it again. */
+ * cleared: a value without a shape goes on to be checked in Python, which raises the exception again. */
 static struct shape *look_up_shape(PyObject *shapes, PyTypeObject *class)
 {
     PyObject *shape = PyObject_GetItem(shapes, (PyObject *)class);
@@ -57,6 +68,14 @@ int is_closure(PyObject *value)
     return PyFunction_GET_CLOSURE(value) || (defaults && Py_SIZE(defaults)) || (keywords && PyDict_GET_SIZE(keywords));
 }
 
+/* Return the shape of a value in an undeclared location, borrowed. Returns NULL, without an exception, in these cases:
+ *
+ * - A module keeps the value, so it is stored by name.
+ * - The value is a closure, which first has to be replaced by its stand-in.
+ * - The value's class has no shape.
+ * - The value has the class of a method, but is bound to no object, like the built-in function `len`.
+ *
+ * A container whose writes are logged has a subclass of leftfold's, so the lookup uses its original class. */
 struct shape *undeclared_shape_of(const struct shape *location, PyObject *value)
 {
     if (is_kept_by_module(value) || is_closure(value))
@@ -78,9 +97,11 @@ static PyObject *stand_ins; /* maps a class to the class that stands in for it *
 
 int has_stand_in(PyObject *value)
 {
+    if (!stand_ins)
+        return 0;
     /* All functions have one class, but only a closure needs a stand-in. */
-    if (!stand_ins || PyFunction_Check(value))
-        return stand_ins && is_closure(value);
+    if (PyFunction_Check(value))
+        return is_closure(value);
     return PyDict_GetItem(stand_ins, (PyObject *)Py_TYPE(value)) && owner_number(value) != CONSTANT;
 }
 
@@ -94,8 +115,12 @@ static PyObject *set_stand_ins(PyObject *Py_UNUSED(module), PyObject *by_class)
     Py_RETURN_NONE;
 }
 
+/* Rules */
+
 static PyObject *running_entry; /* RUNNING_ENTRY of protocol/entry_rules.py */
 
+/* Return whether the running entry has the rule `more_kinds_stored`. That rule has made further values storable, such
+ * as locks, paths and an object's __dict__. A log that was written without the rule must replay without it. */
 int stores_more_kinds(void)
 {
     PyObject *new_rules = running_entry ? PyObject_GetAttrString(running_entry, "rules") : NULL;
@@ -127,6 +152,8 @@ PyObject *attributes_of(PyObject *object)
     return new_dict;
 }
 
+/* Return the factory of a defaultdict, borrowed, if a walk has to visit it. Returns NULL if there is none, or if it is
+ * a class or a method of a class, since those hold no state. */
 PyObject *factory_of(PyObject *dict)
 {
     PyObject *factory;
@@ -208,14 +235,20 @@ static int visit_items(const struct shape *shape, PyObject *container, part_visi
     else
         new_items = PyAnySet_Check(container) ? ordered_members(container) : PySequence_List(container);
     int done = new_items != NULL;
-    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_items) && (shape->kind != TUPLE || at < shape->count); at++) {
-        const struct shape *location = shape->parts[shape->kind == TUPLE ? at : 0].shape;
+    /* A tuple of fixed length has a location for each position. In any other container, all items share one. */
+    int has_positions = shape->kind == TUPLE;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_items); at++) {
+        if (has_positions && at >= shape->count)
+            break;
+        const struct shape *location = shape->parts[has_positions ? at : 0].shape;
         done = visit_held(visit, context, location, PySequence_Fast_GET_ITEM(new_items, at), NULL);
     }
     Py_XDECREF(new_items);
     return done;
 }
 
+/* Call `visit` for each value directly inside this one, until a call returns 0. In the shape of a mapping, `parts[0]`
+ * is the location of the keys, and `parts[1]` that of the values. */
 int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visit, void *context)
 {
     switch (shape->kind) {
@@ -319,6 +352,7 @@ static int adopt_replaced_attributes(struct undo_log *log, struct change *change
     return !shape || adopt_attributes(shape, change->owner, 0);
 }
 
+/* Log and make the assignment `object.__dict__ = dict`. */
 int replace_attributes(struct undo_log *log, PyObject *object, PyObject *dict)
 {
     static const struct change_kind replaced = {undo_replaced_attributes, check_replaced_attributes, adopt_replaced_attributes, NULL};
@@ -328,6 +362,7 @@ int replace_attributes(struct undo_log *log, PyObject *object, PyObject *dict)
         PyErr_Format(PyExc_TypeError, "a stored %s needs a __dict__ of its own: assign a copy", Py_TYPE(object)->tp_name);
         return 0;
     }
+    /* The new dict joins the actor only in the commit, but the writes to it have to be logged from now on. */
     if (!watch_provisionally(log, dict))
         return 0;
     struct change *change = log_change(log, &replaced, object);
@@ -350,7 +385,11 @@ static int undo_replaced_class(struct change *change)
 static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class)
 {
     static const struct change_kind class_replaced = {.undo = undo_replaced_class};
-    if (!log->keeps_graphs || !(owner_number(object) || PyDict_GetItem(log->classes, (PyObject *)Py_TYPE(object))))
+    if (!log->keeps_graphs) /* the cluster version is from before graphs */
+        return 1;
+    /* The records of a tree have no owner number, so any instance of a declared class may be stored. */
+    int may_be_stored = owner_number(object) || PyDict_GetItem(log->classes, (PyObject *)Py_TYPE(object));
+    if (!may_be_stored)
         return 1;
     if (PyDict_GetItem(active_transaction()->actors_numbers, (PyObject *)Py_TYPE(object))) {
         PyErr_SetString(PyExc_TypeError, "an actor cannot change its class: keep its stage in a field");
@@ -383,6 +422,8 @@ static int on_audit_event(const char *event, PyObject *arguments, void *Py_UNUSE
         return check_function_write(object, name) && before_function_write(object, name) ? 0 : -1;
     if (!PyType_Check(class) || !PyUnicode_Check(name) || !PyUnicode_EqualToUTF8(name, "__class__"))
         return 0;
+    /* Python refuses the assignment unless both classes free their instances by the same function, and owners.c may
+     * have replaced that function in one of them. */
     free_alike(Py_TYPE(object), (PyTypeObject *)class);
     return !active_log || log_class(active_log, object, (PyTypeObject *)class) ? 0 : -1;
 }

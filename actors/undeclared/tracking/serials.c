@@ -40,6 +40,8 @@ static int is_new_to_owner(PyObject *value, void *context)
     return shape ? has_identity(shape) || shape->kind == METHOD : is_mutable_container(value) || has_stand_in(value);
 }
 
+/* Return whether a change can be adopted after all others, as the second precaution above requires. A change to a
+ * field that has no value has deleted the field. */
 int brings_nothing_new(struct change *change)
 {
     if (!is_actors(owner_number(change->owner)))
@@ -78,22 +80,24 @@ static void give_next_serial(PyObject *actor, PyObject *object)
 /* Number a list of new objects, each from the counter of the actor that has adopted it. */
 static int number_listed(PyObject *objects, PyObject *const *actors, size_t count)
 {
-    struct object_map ranks = {0}; /* maps each owner number to its actor's index; None fills in as the object */
+    /* Maps each owner number to its actor's index in `actors`. The map's keys need an object, so all have None. With
+     * a single actor, the map stays empty, and the index is 0. */
+    struct object_map actor_indexes = {0};
     int done = 1;
     for (size_t at = 0; done && count > 1 && at < count; at++) {
-        struct mapped *entry = map_object(&ranks, Py_None, owner_number(actors[at]), NULL);
+        struct mapped *entry = map_object(&actor_indexes, Py_None, owner_number(actors[at]), NULL);
         done = entry != NULL;
         if (entry)
             entry->number = at;
     }
     for (Py_ssize_t at = 0; done && count && at < Py_SIZE(objects); at++) {
         PyObject *object = PyList_GET_ITEM(objects, at);
-        const struct mapped *entry = find_object(&ranks, Py_None, owner_number(object), NULL);
+        const struct mapped *entry = find_object(&actor_indexes, Py_None, owner_number(object), NULL);
         PyObject *actor = actors[entry ? entry->number : 0];
         /* The command may have deleted the object's actor. */
         give_next_serial(owner_number(actor) == owner_number(object) ? actor : NULL, object);
     }
-    free_objects(&ranks);
+    free_objects(&actor_indexes);
     return done;
 }
 
@@ -129,7 +133,9 @@ static int renumber(const struct shape *shape, PyObject *actor, int keeps_serial
     for (size_t at = 0; done && at < found.count; at++) {
         struct mapped entry = found.all[at];
         const struct shape *entry_shape = entry.tag;
-        if (at && entry_shape->kind == OBJECT && !(keeps_serials && serial_of(entry.object)))
+        int is_inner_instance = at > 0 && entry_shape->kind == OBJECT; /* the first entry is the actor */
+        int keeps_its_serial = keeps_serials && serial_of(entry.object);
+        if (is_inner_instance && !keeps_its_serial)
             give_next_serial(actor, entry.object);
         done = visit_parts_of(entry_shape, entry.object, find_part, &found);
     }
@@ -145,6 +151,8 @@ int begin_serials(const struct shape *shape, PyObject *actor)
     return renumber(shape, actor, 0);
 }
 
+/* Fit the serials of an actor that was just read to its class. A release may have added objects, which are numbered
+ * now. Or it may have removed the last undeclared field, and then all serials are taken away. */
 int complete_serials(const struct shape *shape, PyObject *actor, int has_unnumbered)
 {
     if (!serial_of(actor))
