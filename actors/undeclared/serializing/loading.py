@@ -11,6 +11,17 @@ replace them.
 Most layouts fit their class, or only rename, drop or add attributes with simple defaults, and C
 fills their objects. Any other layout gets an `Adaptation`, which keeps each object's attributes
 as a dict (adaptation.py). The upcasters then run (upcasting.py).
+
+The *former* build is the one that wrote the graph. A *constant* is an object that a module holds,
+which is stored by name, and a *leaf* is an immutable value such as a date. `reading_of` is the
+entry point, and chooses by the layout's kind:
+
+    _named           a class, a function, a constant or a bound method, which is stored by name
+    _leaf_builder    a leaf
+    _tuple_builder   a tuple or a NamedTuple
+    _object          an instance with attributes
+
+The built-in containers need no conversion.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -98,7 +109,8 @@ class Loading:
     """The attributes whose stored values the conversion drops."""
     replaced: Fields = Factory(dict[str, Any])
     decoded: Fields = Factory(dict[str, Any])
-    """`replaced` and `decoded` are those of the actor's `PlainFields`."""
+    """`replaced` and `decoded` are those of the actor's `PlainFields`, which hands the actor's own
+    fields to its upcasters (converting/plain_fields.py)."""
     before_upcasters: bytes = b""
     """The graph as this build would write it before the upcasters run; empty if it cannot."""
     was_upcast_changing: bool = False
@@ -136,8 +148,10 @@ class Loading:
             return kind, object, 0, None, buffers.from_parts
         if kind is Kind.FUNCTION:
             return kind, FunctionType, 0, None, self._new_function
+        # The stored name of a NamedTuple is followed by the names of its fields.
         name, *tuple_fields = layout.name.split(" ") if kind is Kind.TUPLE else [layout.name]
-        cls = self.actor if name == graph_format.ACTOR else OWN_NAMES.get(name) or self._heir(name)
+        is_actor = name == graph_format.ACTOR
+        cls = self.actor if is_actor else (OWN_NAMES.get(name) or self._heir(name))
         if kind is Kind.LEAF:
             return kind, cls, 0, None, self._leaf_builder(cls, layout.checksum)
         if kind is Kind.TUPLE:
@@ -147,6 +161,7 @@ class Loading:
             return kind, cls, 0, None, builder
         if kind in (Kind.OBJECT, Kind.VALUE):
             return self._object(layout, cls)
+        # What remains is a container. A deque and a defaultdict each have one stored attribute.
         shape = self.shapes.undeclared[set] if kind is Kind.ORDERED_SET else None
         setter = {deque: _start_deque, defaultdict: _set_factory}.get(cls)
         return kind, cls, len(layout.attributes), shape, setter
@@ -181,9 +196,10 @@ class Loading:
         """Find a function, a class or a constant, or else make a stand-in for it."""
         if name not in self._lost_names:
             found = self._heir_of_named(name)
-            if name in self.copies:
+            if name in self.copies:  # `_heir_of_named` has copied the former build's constant.
                 self._named_objects[name] = found
                 return found
+            # The name may now lead to something that cannot be stored by name, such as a list.
             is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
             if found is not MISSING and (is_constant or isinstance(found, CODE)):
                 self._named_objects[name] = found
@@ -204,6 +220,8 @@ class Loading:
         heir = succession.heir_of(name)
         if not isinstance(heir, Fate):
             return heir
+        # The constant has no heir, and `heir` says why. One whose content has changed is accepted
+        # only if an upcaster can still replace its copy, which `check_copies` later verifies.
         if heir is Fate.CHANGED and (self.former is None or not self.upcast_classes):
             raise refusal_of_changed([name], succession)
         if heir is Fate.GONE or self.former is None:
@@ -221,11 +239,18 @@ class Loading:
     def check_copies(self, find_held: Callable[[], Container[int]]) -> None:
         """Raise Unreadable if the upcasters have left a constant whose content has changed. `find_held`
         gives the `id` of each object in the actor."""
-        if self.copies and (succession := self._succession):
-            changed = [name for name in self.copies if succession.heir_of(name) is Fate.CHANGED]
-            held = find_held() if changed else ()
-            if left := [name for name in changed if id(self.copies[name]) in held]:
-                raise refusal_of_changed(left, succession)
+        if not self.copies:
+            return
+        succession = self._succession
+        if succession is None:
+            return
+        changed = [name for name in self.copies if succession.heir_of(name) is Fate.CHANGED]
+        if not changed:
+            return
+        held = find_held()
+        still_held = [name for name in changed if id(self.copies[name]) in held]
+        if still_held:
+            raise refusal_of_changed(still_held, succession)
 
     def _new_function(self, name: str) -> object:
         """Return a new function with the code of the named one. A function that a handler has made
@@ -279,28 +304,29 @@ class Loading:
         self.has_changed_tuples = True
         self.losses.update(Loss(cls, name, False) for name in stored if name not in names)
         defaults: dict[str, object] = getattr(cls, "_field_defaults", {})
-        for name in (name for name in names if name not in stored and name not in defaults):
-            raise Unreadable(
-                f"{cls.__name__}.{name} is not stored and has no default: give it one",
-                has_remedy=True,
-            )
-        return lambda items: tuple.__new__(
-            cls, map((defaults | dict(zip(stored, items, strict=True))).get, names)
-        )
+        for name in names:
+            if name not in stored and name not in defaults:
+                raise Unreadable(
+                    f"{cls.__name__}.{name} is not stored and has no default: give it one",
+                    has_remedy=True,
+                )
+
+        def build(items: tuple[Any, ...]) -> object:
+            values = defaults | dict(zip(stored, items, strict=True))
+            return tuple.__new__(cls, map(values.get, names))
+
+        return build
 
     def _object(self, layout: Layout, cls: type) -> Reading:
         """Return the reading for the objects of a layout, which become instances of `cls`.
         Raises Unreadable if the class has changed so much that it cannot take them."""
         kind, count = Kind(layout.kind), len(layout.attributes)
         if issubclass(cls, Gone):
-            names = layout.attributes
-            return (
-                kind,
-                cls,
-                count,
-                None,
-                lambda one, values: vars(one).update(zip(names, values, strict=True)),
-            )
+
+            def set_attributes(stand_in: object, values: tuple[Any, ...]) -> None:
+                vars(stand_in).update(zip(layout.attributes, values, strict=True))
+
+            return kind, cls, count, None, set_attributes
         is_declared = cls in self.shapes.classes
         if is_declared:
             self.declared_classes.add(cls)
@@ -361,8 +387,11 @@ class Loading:
         if defaults is None:
             self.adaptations.append(adaptation)
             return kind, cls, len(names), None, adaptation.fill
-        if dropped := adaptation.homeless:
+        dropped = adaptation.homeless  # The stored attributes that the class no longer has.
+        if dropped:
             self.shortened.append(adaptation)
+        # C sets the attributes through a shape that is made for this layout alone. Its parts are
+        # the stored attributes that stay, followed by the new ones.
         kept = (name for name in (*names, *defaults) if name not in dropped)
         shape, location = _native.Shape(), self.shapes.classes[self.actor]
         parts = tuple((location, name, adaptation.slots.get(name)) for name in kept)
@@ -370,7 +399,8 @@ class Loading:
         if defaults:
             self.extended_classes.append(cls)
         makers = tuple(each.make for each in defaults.values())
-        return kind, cls, len(names), shape, None, makers, bytes(name in dropped for name in names)
+        dropped_flags = bytes(name in dropped for name in names)
+        return kind, cls, len(names), shape, None, makers, dropped_flags
 
     def _new_names(self, cls: type, former: type | None) -> dict[str, str]:
         """Return the attributes that declared renames affect. A build's own objects have none."""
@@ -383,8 +413,10 @@ class Loading:
     def _former_class(self, name: str) -> type | None:
         """Return the class that a stored name had in the build that wrote it, or None if that is
         not known."""
-        if name == graph_format.ACTOR or self.former is None:
-            return self.former_actor if name == graph_format.ACTOR else None
+        if name == graph_format.ACTOR:
+            return self.former_actor
+        if self.former is None:
+            return None
         return self.former.names.classes.get(name) or self.former.names.stored_under(name)
 
     def find_dropped_values(self, originals: Callable[[], list[Any]]) -> None:
@@ -410,12 +442,14 @@ def renamed(
     """Return the names that stored attributes have in `cls`, given `Was` and the `declared` renames
     of an App. A rollback undoes a rename, which only the build that is leaving declares."""
     new_names: dict[str, str] = {
-        was: name for name, names in former_names_of(cls).items() for was in names
+        old_name: name for name, old_names in former_names_of(cls).items() for old_name in old_names
     }
     fields = {*kinds.stored_fields(cls), *getattr(cls, "_fields", ())}
-    for name, names in former_names_of(former).items() if former else ():
-        if name not in fields:
-            new_names[name] = next((was for was in names if was in fields), name)
+    if former:
+        # A field that `cls` lacks returns to the first of its old names that `cls` has.
+        for name, old_names in former_names_of(former).items():
+            if name not in fields:
+                new_names[name] = next((old for old in old_names if old in fields), name)
     new_names |= declared
     return [name if name in fields else new_names.get(name) or name for name in stored]
 
