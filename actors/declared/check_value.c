@@ -7,8 +7,13 @@
  * class passes if it can be converted without loss (conversion.py). The check only tries that conversion;
  * adopt_value.c stores its result.
  *
- * The cost follows what was written. A tracked container of the right shape is not entered, since each write to it
- * is in the undo log and is checked on its own.
+ * A *shape* is a type in the form that C uses. A *location* is whatever holds a value: a field, an item or a key. The
+ * `parts` of a container's shape are the locations of its items, or of its keys (0) and its values (1). Those of an
+ * object's shape are its fields. A shape's `function` is Python code that converts a value for a location, or
+ * validates a container or an object. A value is *undeclared* if its location takes values of any class.
+ *
+ * The cost follows what was written. A container that is in the state already is *tracked*: each write to it is in the
+ * undo log, and is checked on its own. So a tracked container of the right shape (`has_shape`) is not entered.
  *
  * Invariant: the outcome is replicated state. It depends only on the value, and on whether its containers were in
  * the state already, which is the same on all replicas.
@@ -48,7 +53,9 @@ static int unsettled_fits(const struct shape *declared, PyObject *value, size_t 
     if (declared->constraint || declared->kind != LOCATION || depth == FITTING_DEPTH_MAX)
         return 0;
     const struct shape *shape = shape_for(declared, value);
-    return shape ? shape->kind == LEAF || fits_throughout(shape, value, depth + 1) : is_settled_moment(declared, value);
+    if (!shape)
+        return is_settled_moment(declared, value);
+    return shape->kind == LEAF || fits_throughout(shape, value, depth + 1);
 }
 
 static inline int location_fits(const struct shape *declared, PyObject *value, size_t depth)
@@ -127,9 +134,12 @@ PyObject *convert_value(const struct shape *declared, PyObject *value)
 {
     if (is_settled_moment(declared, value))
         return Py_NewRef(value);
-    if (declared->constraint && kind_of(value) & declared->holds && (!PyUnicode_CheckExact(value) || is_utf8(value)))
+    /* A scalar of the declared type gets here if its location has a constraint, and needs no conversion. */
+    int is_constrained_scalar = declared->constraint && kind_of(value) & declared->holds;
+    if (is_constrained_scalar && (!PyUnicode_CheckExact(value) || is_utf8(value)))
         return Py_NewRef(value);
-    if (PyLong_CheckExact(value) && declared->holds & HOLDS_FLOAT && !(declared->holds & HOLDS_INT)) {
+    int is_int_for_float = PyLong_CheckExact(value) && declared->holds & HOLDS_FLOAT && !(declared->holds & HOLDS_INT);
+    if (is_int_for_float) {
         double number = PyLong_AsDouble(value);
         if (number == -1 && PyErr_Occurred())
             return NULL;
@@ -271,6 +281,7 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
             is_valid = new_value && check_value(check, value_location(shape, new_item), new_value, depth);
             Py_XDECREF(new_value);
         }
+        /* The path names a key or an index. A member of a set has neither. */
         if (!is_valid && is_mapping)
             failed_at(check, "(O)", new_item);
         else if (!is_valid && !PyAnySet_Check(container))
@@ -281,6 +292,7 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
     return !PyErr_Occurred();
 }
 
+/* Check the `default_factory` of an undeclared defaultdict, which is stored with the dict. */
 int check_factory(struct check *check, const struct shape *shape, PyObject *dict)
 {
     if (!(shape->traits & HAS_FACTORY))
@@ -295,13 +307,17 @@ int check_factory(struct check *check, const struct shape *shape, PyObject *dict
         Py_DECREF(new_none);
     }
     PyObject *factory = factory_of(dict);
-    return !factory || check_value(check, shape->parts[1].shape, factory, 0) || failed_at(check, "s", "default_factory");
+    if (factory && !check_value(check, shape->parts[1].shape, factory, 0))
+        return failed_at(check, "s", "default_factory");
+    return 1;
 }
 
-/* Sorting the members also shows that they have an order. */
+/* Check the members of an undeclared set. They must also have an order that is the same on all replicas, so
+ * `ordered_members` raises if it cannot sort them. */
 static int check_undeclared_members(struct check *check, const struct shape *shape, PyObject *set)
 {
-    /* Stored objects were checked before, and those of one actor differ in their serials. */
+    /* Objects that an actor holds already were checked before. They also have an order, since each has a serial number
+     * that is unique within that actor. */
     if (!check->is_whole && has_only_objects_of_one_actor(set))
         return 1;
     PyObject *new_members = ordered_members(set);
@@ -327,8 +343,8 @@ int check_parts(struct check *check, const struct shape *shape, PyObject *value)
     return check_items(check, shape, value, 0);
 }
 
-/* Check the objects that lay too deep to be entered at once. The path to them is lost, so an error shows ".." for
- * it. */
+/* Check the objects that lay too deep to be entered at once. `waiting` has each object's shape, followed by the object,
+ * and may grow during the loop. The path to these objects is lost, so an error shows ".." for it. */
 static int check_waiting(struct check *check)
 {
     PyObject **waiting = &check->graph->waiting;
@@ -350,15 +366,17 @@ static int leave_for_later(struct graph_check *graph, const struct shape *shape,
 static int check_with_identity(struct check *check, const struct shape *shape, PyObject *value)
 {
     struct graph_check *graph = check->graph;
+    /* Each mutable object of a graph records which actor owns it. */
     if (!check->is_whole && is_actors(owner_number(value)) && (shape->kind == OBJECT || has_shape(shape, value)))
         return 1;
+    /* A copy that is made in stages (copy_stages.c) does not look into the undeclared values that have an owner. */
     if (graph->stops_at_border && shape->traits & IS_UNDECLARED && owner_number(value))
         return 1;
-    size_t count = graph->seen.count, nesting = graph->nesting, nested = graph->nested;
+    size_t seen_count = graph->seen.count, outer_nesting = graph->nesting, outer_nested = graph->nested;
     if (!map_object(&graph->seen, value, 0, shape))
         return 0;
-    /* the map has not grown, so the value was seen before */
-    if (graph->seen.count == count)
+    int was_seen = graph->seen.count == seen_count;
+    if (was_seen)
         return 1;
     if (graph->levels == RECURSION_MAX)
         return leave_for_later(graph, shape, value);
@@ -372,13 +390,14 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
         Py_CLEAR(graph->waiting);
     }
     graph->levels--;
-    graph->nesting = nesting;
-    graph->nested = nested;
+    graph->nesting = outer_nesting;
+    graph->nested = outer_nested;
     return is_valid;
 }
 
 /* Check a value that may be a part of a cycle or of a long chain. Values without identity, such as tuples, are
- * stored inside each other, so their depth and their number are limited. */
+ * stored inside each other, so two things are limited: `nesting` is their depth, and `nested` is how many of them lie
+ * inside the outermost one. */
 static int check_in_graph(struct check *check, const struct shape *shape, PyObject *value)
 {
     if (has_identity(shape))
@@ -398,7 +417,8 @@ static int check_in_graph(struct check *check, const struct shape *shape, PyObje
     return is_valid;
 }
 
-/* Check that a value which is stored without its __dict__ has nothing in it that would be lost (bare_values.c). */
+/* Check a *bare* value: one that has a __dict__, but is stored without it. Nothing may be in the __dict__ that would be
+ * lost (bare_values.c). */
 static int check_bare(const struct shape *shape, PyObject *value)
 {
     if (shape->kind == DICT) /* it is a Counter, which `check_container` checks */
@@ -406,6 +426,7 @@ static int check_bare(const struct shape *shape, PyObject *value)
     if (is_kept_bare(value)) /* a write to it has been logged */
         return 1;
     int is_empty = !PyDict_GET_SIZE(attributes_of(value));
+    /* IS_TOTAL says that the shape's function accepts every value that has no attributes. */
     if (is_empty && (!shape->function || shape->traits & IS_TOTAL))
         return 1;
     if (shape->function) {
@@ -435,6 +456,7 @@ static int check_inside(struct check *check, const struct shape *shape, PyObject
         check->height = depth;
     if (shape->kind == OBJECT)
         return check_object(check, shape, value, depth);
+    /* A tracked container has been checked. One of a recursive type is still entered, to measure its depth here. */
     if (!check->is_whole && !(shape->flags & IS_RECURSIVE) && has_shape(shape, value))
         return 1;
     return check_container(check, shape, value) && check_items(check, shape, value, depth);
@@ -447,13 +469,15 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
     if (check->conflict_search)
         return search_written(check->conflict_search, declared, value);
     check->has_mutable |= declared->flags & IS_MUTABLE;
-    const struct shape *shape = shape_for(declared, value);
+    const struct shape *shape = shape_for(declared, value); /* NULL if the value has to be converted first */
+    /* A field of a new actor may not be set yet. The caller expects that, so the error needs no text. */
     if (!shape && check->is_new && is_placeholder(value)) {
         PyErr_SetNone(PyExc_TypeError);
         return 0;
     }
     if (!shape && check->graph && declared->undeclared_shapes && is_closure(value)) {
-        /* A closure may hold itself, and each conversion makes another stand-in. */
+        /* A closure is converted into an object that stands for it, and each conversion makes a new one. So the closure
+         * itself is marked as seen. Otherwise the walk of a closure that holds itself would never end. */
         if (find_object(&check->graph->seen, value, 0, NULL))
             return meets_constraint(check, declared, value);
         if (!map_object(&check->graph->seen, value, 0, NULL))
@@ -465,7 +489,9 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
         return 0;
     if (!shape)
         shape = shape_for(declared, new_value);
-    int is_valid = (!shape || check_inside(check, shape, new_value, depth)) && meets_constraint(check, declared, new_value);
+    int is_valid = !shape || check_inside(check, shape, new_value, depth); /* a scalar has no shape, and no parts */
+    if (is_valid)
+        is_valid = meets_constraint(check, declared, new_value);
     Py_DECREF(new_value);
     return is_valid;
 }
@@ -473,7 +499,10 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
 int check_root(struct check *check, const struct shape *shape, PyObject *value)
 {
     struct graph_check graph = {0};
-    int may_be_graph = owner_number(value) || (active_log ? active_log->keeps_graphs : (shape->flags & HAS_UNDECLARED) != 0);
+    /* A value that has an owner is in a graph. For any other, a running transaction knows whether its cluster version
+     * has graphs. Outside of a transaction, the shape decides. */
+    int allows_graphs = active_log ? active_log->keeps_graphs : (shape->flags & HAS_UNDECLARED) != 0;
+    int may_be_graph = owner_number(value) || allows_graphs;
     check->graph = may_be_graph && shape->flags & NEEDS_OWNER ? &graph : NULL;
     int is_valid = shape->kind == LOCATION ? check_value(check, shape, value, 0) : check_object(check, shape, value, 0);
     check->graph = NULL;

@@ -12,6 +12,12 @@
  *
  * `pop_local_set` takes the least member of a small set that has no queue, or else the end of the queue. All other
  * cases go to Python. A *serial* is a number that a stored object has on every replica alike, unlike its address.
+ *
+ * The parts of the file:
+ *
+ * - "Additions" replaces the methods that add members.
+ * - "Comparing the common members in C" and "`pop`" are the fast path of `pop`.
+ * - "Sorting by serials" and "Sorting by attributes" speed up member_order.py when it sorts a set of objects.
  */
 #include "plain.h"
 #include "graph.h"
@@ -75,7 +81,7 @@ static struct {
     PyCFunction add, toggle;
     PyCFunctionFast update;
     binaryfunc unite_in_place, toggle_in_place;
-} plain;
+} original;
 
 int report_addition(PyObject *set, PyObject *member)
 {
@@ -86,12 +92,13 @@ int report_addition(PyObject *set, PyObject *member)
 static PyObject *add_reported(PyObject *set, PyObject *member)
 {
     Py_ssize_t size = PySet_GET_SIZE(set);
-    PyObject *new_none = plain.add(set, member);
+    PyObject *new_none = original.add(set, member);
     if (new_none && PySet_GET_SIZE(set) > size && !report_addition(set, member))
         Py_CLEAR(new_none);
     return new_none;
 }
 
+/* Add the items one by one, so that each new member is reported. */
 static int add_each(PyObject *set, PyObject *items)
 {
     PyObject *new_items = PyAnySet_Check(items) ? members_in_table_order(items) : Py_NewRef(items);
@@ -108,7 +115,7 @@ static int add_each(PyObject *set, PyObject *items)
 static PyObject *update_reported(PyObject *set, PyObject *const *others, Py_ssize_t count)
 {
     if (!order_with_queue(set))
-        return plain.update(set, others, count);
+        return original.update(set, others, count);
     for (Py_ssize_t at = 0; at < count; at++)
         if (!add_each(set, others[at]))
             return NULL;
@@ -118,7 +125,7 @@ static PyObject *update_reported(PyObject *set, PyObject *const *others, Py_ssiz
 static PyObject *unite_reported(PyObject *set, PyObject *other)
 {
     if (!PyAnySet_Check(other) || !order_with_queue(set))
-        return plain.unite_in_place(set, other);
+        return original.unite_in_place(set, other);
     return add_each(set, other) ? Py_NewRef(set) : NULL;
 }
 
@@ -133,10 +140,11 @@ static PyObject *without_queue(PyObject *set, PyObject *new_result)
     return new_result;
 }
 
-static PyObject *toggle_reported(PyObject *set, PyObject *other) { return without_queue(set, plain.toggle(set, other)); }
+static PyObject *toggle_reported(PyObject *set, PyObject *other) { return without_queue(set, original.toggle(set, other)); }
 
-static PyObject *toggle_in_place_reported(PyObject *set, PyObject *other) { return without_queue(set, plain.toggle_in_place(set, other)); }
+static PyObject *toggle_in_place_reported(PyObject *set, PyObject *other) { return without_queue(set, original.toggle_in_place(set, other)); }
 
+/* Return the entry in the method table of `set` that has this name and this calling convention, or NULL. */
 static PyMethodDef *method_of_sets(const char *name, int flags)
 {
     for (PyMethodDef *method = PySet_Type.tp_methods; method->ml_name; method++)
@@ -157,11 +165,11 @@ static PyObject *watch_local_sets(PyObject *Py_UNUSED(module), PyObject *pop)
     }
     PyNumberMethods *operators = PySet_Type.tp_as_number;
     pop_in_python = Py_NewRef(pop);
-    plain.add = add->ml_meth;
-    plain.toggle = toggle->ml_meth;
-    plain.update = (PyCFunctionFast)(void (*)(void))update->ml_meth;
-    plain.unite_in_place = operators->nb_inplace_or;
-    plain.toggle_in_place = operators->nb_inplace_xor;
+    original.add = add->ml_meth;
+    original.toggle = toggle->ml_meth;
+    original.update = (PyCFunctionFast)(void (*)(void))update->ml_meth;
+    original.unite_in_place = operators->nb_inplace_or;
+    original.toggle_in_place = operators->nb_inplace_xor;
     add->ml_meth = add_reported;
     toggle->ml_meth = toggle_reported;
     update->ml_meth = (PyCFunction)(void (*)(void))update_reported;
@@ -172,47 +180,63 @@ static PyObject *watch_local_sets(PyObject *Py_UNUSED(module), PyObject *pop)
 
 /* Comparing the common members in C */
 
-enum { UNDECIDED = 2, FEW_MEMBERS_MAX = 8, SORTED_QUEUE_MAX = 1 << 16, COMPARED_DEPTH_MAX = 4 };
+enum {
+    UNDECIDED = 2,              /* the result of a comparison that has to be left to Python */
+    FEW_MEMBERS_MAX = 8,        /* a set of up to this size is popped without a queue */
+    SORTED_QUEUE_MAX = 1 << 16, /* from this length on, an insertion into the queue is slower than one into a heap */
+    COMPARED_DEPTH_MAX = 4,     /* of nested tuples */
+};
 
-/* Return the serial number by which a member is sorted, or 0 if it is not sorted by one. Only an object that is
- * hashed by its address is, unless it is an actor. */
+/* Return the serial by which a member is sorted, or 0 if it is sorted in another way. A member is sorted by its serial
+ * if it is hashed by its address, and is not an actor. */
 static uint64_t sorting_serial(PyObject *member)
 {
     uint64_t serial = Py_TYPE(member)->tp_hash == PyBaseObject_Type.tp_hash ? serial_of(member) : 0;
     return serial && !PyObject_TypeCheck(member, actor_base_type) ? serial : 0;
 }
 
-/* Returns -1, 0 or 1 for two ints, strs, stored objects or tuples of those, in the order of member_order.py. 0 means that either
- * can stand for the other. Any other pair is UNDECIDED. It runs no code of the app. */
+/* Compare two ints, strs, stored objects or tuples of those, in the order of member_order.py. Returns -1 if `left` comes
+ * first, 1 if `right` does, and 0 if they are interchangeable. Any other pair is UNDECIDED. No code of the app runs. */
 static int compare_members(PyObject *left, PyObject *right, size_t depth)
 {
-    if (PyLong_CheckExact(left) && PyLong_CheckExact(right))
-        return PyObject_RichCompareBool(left, right, Py_LT) ? -1 : PyObject_RichCompareBool(left, right, Py_NE);
+    if (PyLong_CheckExact(left) && PyLong_CheckExact(right)) {
+        if (PyObject_RichCompareBool(left, right, Py_LT))
+            return -1;
+        return PyObject_RichCompareBool(left, right, Py_NE);
+    }
     if (PyUnicode_CheckExact(left) && PyUnicode_CheckExact(right))
         return PyUnicode_Compare(left, right);
     if (PyTuple_CheckExact(left) && PyTuple_CheckExact(right)) {
-        int result = Py_SIZE(left) == Py_SIZE(right) && depth < COMPARED_DEPTH_MAX ? 0 : UNDECIDED;
-        for (Py_ssize_t at = 0; result != UNDECIDED && at < Py_SIZE(left); at++) {
-            int of_items = compare_members(PyTuple_GET_ITEM(left, at), PyTuple_GET_ITEM(right, at), depth + 1);
-            /* The first difference decides, but a later pair that cannot be compared still makes it UNDECIDED. */
-            result = of_items == UNDECIDED || !result ? of_items : result;
+        if (Py_SIZE(left) != Py_SIZE(right) || depth >= COMPARED_DEPTH_MAX)
+            return UNDECIDED;
+        /* The first difference decides, but a later pair that cannot be compared still makes it UNDECIDED. */
+        int first_difference = 0;
+        for (Py_ssize_t at = 0; at < Py_SIZE(left); at++) {
+            int item_order = compare_members(PyTuple_GET_ITEM(left, at), PyTuple_GET_ITEM(right, at), depth + 1);
+            if (item_order == UNDECIDED)
+                return UNDECIDED;
+            if (!first_difference)
+                first_difference = item_order;
         }
-        return result;
+        return first_difference;
     }
     uint64_t left_serial = sorting_serial(left), right_serial = sorting_serial(right);
-    if (!left_serial || !right_serial || (left_serial == right_serial && left != right))
+    int is_tie = left_serial == right_serial && left != right; /* objects of different actors may have the same serial */
+    if (!left_serial || !right_serial || is_tie)
         return UNDECIDED;
     return (left_serial > right_serial) - (left_serial < right_serial);
 }
 
-/* The first member of a small set, borrowed. NULL: Python has to find it. That answer must not depend on the order of the
- * table, so all pairs are compared. */
+/* Return the least member of a small set, borrowed, or NULL if Python has to find it. Whether Python is needed must not
+ * depend on the order of the set's hash table, which differs between replicas. So all pairs are compared. */
 static PyObject *least_of_few(PyObject *set)
 {
     const PySetObject *table = (PySetObject *)set;
+    if (table->used > FEW_MEMBERS_MAX)
+        return NULL;
     PyObject *members[FEW_MEMBERS_MAX], *least = NULL;
     Py_ssize_t count = 0;
-    for (const setentry *entry = table->table; table->used <= FEW_MEMBERS_MAX && count < table->used; entry++) {
+    for (const setentry *entry = table->table; count < table->used; entry++) {
         if (!entry->key || entry->hash == -1) /* it is free, or was removed */
             continue;
         for (Py_ssize_t at = 0; at < count; at++)
@@ -225,7 +249,8 @@ static PyObject *least_of_few(PyObject *set)
     return least;
 }
 
-/* The position for a member in a queue, which has the last member first. -1: Python has to compare it. */
+/* Return the position at which a member belongs in a queue, or -1 if only Python can compare it. The queue is in
+ * descending order, and is not empty. */
 static Py_ssize_t position_in_queue(PyObject *queue, PyObject *member)
 {
     Py_ssize_t low = 0, high = Py_SIZE(queue);
@@ -245,8 +270,9 @@ static Py_ssize_t position_in_queue(PyObject *queue, PyObject *member)
     return low;
 }
 
-/* Move the added members into the queue, up to the first that needs Python's heap. So does any in a long queue, where an
- * insertion would take longer. */
+/* Move members from the start of `added` into the queue, each to its sorted position. This stops at a member that C
+ * cannot compare, or when the queue is too long. The members that remain in `added` are for Python's heap. Returns 0
+ * with an exception. */
 static int queue_added(PyObject *queue, PyObject *added)
 {
     Py_ssize_t count = 0;
@@ -255,6 +281,7 @@ static int queue_added(PyObject *queue, PyObject *added)
         Py_ssize_t position = position_in_queue(queue, member);
         if (position < 0)
             break;
+        /* Append the member, and then move it to its position. */
         if (PyList_Append(queue, member) < 0)
             return 0;
         PyObject **items = PySequence_Fast_ITEMS(queue);
@@ -271,6 +298,7 @@ static int queue_added(PyObject *queue, PyObject *added)
 static PyObject *pop_from_queue(PyObject *set, PyObject *queue)
 {
     while (Py_SIZE(queue)) {
+        /* Shortening the list takes over its reference to the last member. */
         PyObject *new_member = PyList_GET_ITEM(queue, Py_SIZE(queue) - 1);
         Py_SET_SIZE(queue, Py_SIZE(queue) - 1);
         int was_present = PySet_Discard(set, new_member);
@@ -283,15 +311,19 @@ static PyObject *pop_from_queue(PyObject *set, PyObject *queue)
     return NULL;
 }
 
-/* NULL without an exception, here and below: Python has to find the member. */
+/* Pop the least member of a small set. NULL without an exception means that Python has to pop instead. */
 static PyObject *pop_one_of_few(PyObject *set)
 {
-    PyObject *new_member = active_log && active_log->follows_builtins ? Py_XNewRef(least_of_few(set)) : NULL;
+    /* This needs a running transaction, under the rule `builtins_followed` (protocol/rules.py). */
+    if (!active_log || !active_log->follows_builtins)
+        return NULL;
+    PyObject *new_member = Py_XNewRef(least_of_few(set));
     if (new_member && PySet_Discard(set, new_member) < 0)
         Py_CLEAR(new_member);
     return new_member;
 }
 
+/* Pop from a set that has a `LocalOrder`. NULL without an exception means that Python has to pop instead. */
 static PyObject *pop_with_order(PyObject *set, PyObject *order)
 {
     PyObject *queue = list_in(order, queue_name), *added = list_in(order, added_name);
@@ -299,22 +331,32 @@ static PyObject *pop_with_order(PyObject *set, PyObject *order)
         int is_blank = !Py_SIZE(added) && !Py_SIZE(list_in(order, heap_name)) && !Py_SIZE(list_in(order, inherited_name));
         return is_blank ? pop_one_of_few(set) : NULL;
     }
-    if (Py_SIZE(added) && (Py_SIZE(list_in(order, inherited_name)) || !queue_added(queue, added) || Py_SIZE(added)))
-        return NULL;
+    if (Py_SIZE(added)) {
+        if (Py_SIZE(list_in(order, inherited_name))) /* the queue is then not in sorted order */
+            return NULL;
+        if (!queue_added(queue, added))
+            return NULL;
+        if (Py_SIZE(added)) /* some members are left for the heap */
+            return NULL;
+    }
     Py_INCREF(queue); /* a member's `__eq__` may replace it */
     PyObject *new_member = pop_from_queue(set, queue);
     Py_DECREF(queue);
     return new_member;
 }
 
-static PyObject *pop_local_set(PyObject *Py_UNUSED(module), PyObject *original)
+/* Run in place of a handler's `members.pop()`. The argument is that bound method. */
+static PyObject *pop_local_set(PyObject *Py_UNUSED(module), PyObject *bound_pop)
 {
-    PyObject *set = PyCFunction_Check(original) ? PyCFunction_GET_SELF(original) : NULL, *new_member = NULL;
+    PyObject *set = PyCFunction_Check(bound_pop) ? PyCFunction_GET_SELF(bound_pop) : NULL;
+    PyObject *new_member = NULL;
     if (set && PySet_CheckExact(set)) {
         PyObject *order = local_order_of(set);
         new_member = order ? pop_with_order(set, order) : pop_one_of_few(set);
     }
-    return new_member || PyErr_Occurred() ? new_member : PyObject_CallOneArg(pop_in_python, original);
+    if (new_member || PyErr_Occurred())
+        return new_member;
+    return PyObject_CallOneArg(pop_in_python, bound_pop);
 }
 
 /* Sorting by serials */
@@ -324,7 +366,9 @@ struct numbered {
     PyObject *member;
 };
 
-/* A radix sort, which is several times faster than `qsort`. `all` has room for twice the count. Returns the sorted half. */
+/* Sort members by their serials. This is a radix sort, which is several times faster than `qsort`. `all` has room for
+ * twice the count, and each pass copies from one half to the other by one byte of the serials. The passes end at the
+ * highest byte in which any serials differ. Returns the half that has the result. */
 static struct numbered *sort_numbered(struct numbered *all, size_t count)
 {
     uint64_t differing = 0;
@@ -358,6 +402,8 @@ static PyObject *list_numbered(const struct numbered *sorted, size_t count)
     return new_list;
 }
 
+/* Split a list of members into a pair: those that are sorted by a serial, as `list_numbered` returns them, and a list
+ * of the others. */
 static PyObject *split_by_serials(PyObject *Py_UNUSED(module), PyObject *members)
 {
     if (!PyList_Check(members))
@@ -373,14 +419,18 @@ static PyObject *split_by_serials(PyObject *Py_UNUSED(module), PyObject *members
         else
             append_or_clear(&new_others, Py_NewRef(member));
     }
-    PyObject *new_halves = new_others ? Py_BuildValue("NO", list_numbered(sort_numbered(all, count), count), new_others) : NULL;
+    PyObject *new_pair = NULL;
+    if (new_others) {
+        const struct numbered *sorted = sort_numbered(all, count);
+        new_pair = Py_BuildValue("NO", list_numbered(sorted, count), new_others);
+    }
     Py_XDECREF(new_others);
     free(all);
-    return new_halves;
+    return new_pair;
 }
 
 /* Return 0 if a member is sorted by its serial, and belongs to the actor with the number `*owner`. The first member
- * sets that number. This is a `visitproc`. */
+ * sets that number. This is a `visitproc`, so any other result ends the traversal of the set. */
 static int differs_in_owner(PyObject *member, void *context)
 {
     owner_id *owner = context;

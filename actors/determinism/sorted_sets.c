@@ -10,13 +10,16 @@
  * `list(members)`, `items += members`, the assignment to a slice and `repr` are replaced too, and handler_calls.c
  * does the same for built-in functions. The instruction for `*members` has no slot, and stays an exception.
  *
- * Outside of that mode, each replacement calls the original slot.
+ * Outside of that mode, each replacement calls the original slot. The modes are bits of `running_mode()`, which says
+ * how the running handler is to behave (handler_calls.h).
  */
 #include "handler_calls.h"
 #include "tracked.h"
 #include "type_object.h"
 
+/* Python's functions that put a list of members in order, or in reverse for a test. NULL until they are installed. */
 static PyObject *sort_members, *reverse_members;
+/* CPython's own slots. */
 static struct {
     getiterfunc iterate;
     reprfunc repr;
@@ -39,6 +42,7 @@ PyObject *sorted_members(PyObject *set)
 {
     if (!sort_members)
         return PySequence_List(set);
+    /* A copy of a stored set inherits that set's order (local_sets.c), except while a value is being encoded. */
     PyObject *new_members = running_mode() & ENCODING ? NULL : in_local_order(set);
     if (new_members || PyErr_Occurred())
         return new_members;
@@ -68,8 +72,11 @@ static int may_be_reversed(void) { return (running_mode() & (SORTED_SETS | REVER
 static PyObject *iterate_reversed(PyObject *set)
 {
     PyObject *new_members = call_unintercepted(reverse_members, Py_BuildValue("(N)", members_in_table_order(set)), NULL);
-    PyObject *new_iterator = !new_members ? NULL : new_members == Py_None ? original.iterate(set) : PyObject_GetIter(new_members);
-    Py_XDECREF(new_members);
+    if (!new_members)
+        return NULL;
+    /* None means that this set keeps its order. */
+    PyObject *new_iterator = new_members == Py_None ? original.iterate(set) : PyObject_GetIter(new_members);
+    Py_DECREF(new_members);
     return new_iterator;
 }
 
@@ -89,11 +96,13 @@ static PyObject *set_repr(PyObject *set)
     int is_frozen = PyFrozenSet_CheckExact(set), is_inside_itself = Py_ReprEnter(set);
     if (is_inside_itself)
         return is_inside_itself < 0 ? NULL : PyUnicode_FromString(is_frozen ? "frozenset(...)" : "set(...)");
-    PyObject *new_members = in_reading_order(set), *new_list = new_members ? PyObject_Repr(new_members) : NULL;
-    PyObject *new_inside = new_list ? PyUnicode_Substring(new_list, 1, PyUnicode_GetLength(new_list) - 1) : NULL;
+    /* Take the `repr` of a list of the members, and replace its brackets. */
+    PyObject *new_members = in_reading_order(set);
+    PyObject *new_list_text = new_members ? PyObject_Repr(new_members) : NULL;
+    PyObject *new_inside = new_list_text ? PyUnicode_Substring(new_list_text, 1, PyUnicode_GetLength(new_list_text) - 1) : NULL;
     PyObject *new_text = new_inside ? PyUnicode_FromFormat(is_frozen ? "frozenset({%U})" : "{%U}", new_inside) : NULL;
     Py_XDECREF(new_members);
-    Py_XDECREF(new_list);
+    Py_XDECREF(new_list_text);
     Py_XDECREF(new_inside);
     Py_ReprLeave(set);
     return new_text;
@@ -104,9 +113,10 @@ static PyObject *set_repr(PyObject *set)
 static PyObject *call_list(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names)
 {
     /* The highest bit of the count is a flag, so `count << 1 == 2` tests for one argument. */
-    if (count << 1 == 2 && !names && needs_sorting(arguments[0]))
+    int has_one_argument = count << 1 == 2 && !names;
+    if (has_one_argument && needs_sorting(arguments[0]))
         return sorted_members(arguments[0]);
-    if (count << 1 == 2 && !names && PyAnySet_CheckExact(arguments[0]) && may_be_reversed()) {
+    if (has_one_argument && PyAnySet_CheckExact(arguments[0]) && may_be_reversed()) {
         PyObject *new_iterator = iterate_reversed(arguments[0]), *new_list = new_iterator ? PySequence_List(new_iterator) : NULL;
         Py_XDECREF(new_iterator);
         return new_list;

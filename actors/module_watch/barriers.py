@@ -1,7 +1,11 @@
 """Prepares a process for barriers.c, which sees the writes to an app's modules. This file makes the
 subclasses of containers that announce their writes, and lists the code whose writes do not count.
 
-These lists decide whether a command fails, so changing one requires a new cluster version
+A *barrier* is a hook that reports a write to the *watch* before it happens, so that a handler's
+changes to the modules can be undone (see __init__.py). A list, a deque or a set gets its barrier by
+having its class replaced with one of those subclasses.
+
+The lists of code decide whether a command fails, so changing one requires a new cluster version
 (protocol/rules.py).
 """
 
@@ -23,6 +27,7 @@ ORIGIN_SHIFT = 8
 """These six constants repeat `watch_flags` in module_watch.h."""
 
 OWN = __name__.partition(".")[0]
+"""The name of leftfold's own top-level package."""
 OBSERVERS = EXEMPT - {"weakref"}
 """The packages, such as loggers, that each replica may configure in its own way. The writes that
 they cause are not undone, and do not fail a handler."""
@@ -56,6 +61,7 @@ MUTATORS: dict[type, Sequence[str]] = {
         *("update", "difference_update", "intersection_update", "symmetric_difference_update"),
     ],
 }  # fmt: skip
+"""The methods that change each kind of container."""
 
 
 @cache
@@ -67,23 +73,25 @@ def prepare_barriers() -> None:
         OBSERVERS, BOOKKEEPERS, standard, MACHINE, OWN, READERS, LazyImportType
     )
     _native.intercept_caches(FUNCTOOLS_CACHE, cached_property, run_property)
+    # Wrap two of importlib's functions, so that the watch can follow a handler's imports
+    # (imports.py). The first runs a module, and the second waits for one that is still running.
     importer: Any = vars(_bootstrap)
     importer["_load_unlocked"] = partial(_native.load_module, importer["_load_unlocked"])
     importer["_lock_unlock_module"] = partial(_await_module, importer["_lock_unlock_module"])
     for base in MUTATORS:
-        _complete(_native.new_watched_class(base), base)
+        _complete_subclass(_native.new_watched_class(base), base)
 
 
 def _await_module(wait: Callable[[str], None], name: str) -> None:
     """Tell the watch about a circular import. Python calls the wrapped function whenever it is asked
     for a module whose import has not ended."""
     watch = _native.current_watch()
-    if watch is not None and watch.is_open:
+    if watch is not None and watch.is_open:  # The machine is running the app's code.
         watch.call_quietly("note_cycle", name)
     wait(name)
 
 
-def _complete(watched: Any, base: Any) -> None:
+def _complete_subclass(watched: Any, base: Any) -> None:
     """Give a subclass its barriers, and make it print and pickle as its base does."""
 
     def show(container: object) -> str:
@@ -102,6 +110,7 @@ def _complete(watched: Any, base: Any) -> None:
 
 
 def _announced(method: Callable[..., object]) -> Callable[..., object]:
+    """Wrap a container's method, so that it tells the watch before it writes."""
     announce = _native.announce_write
 
     def mutate(container: object, /, *arguments: object, **named: object) -> object:

@@ -8,8 +8,8 @@
  * - A result is watched like the rest of the modules.
  * - The result of a function that has written to the modules is *fleeting*: it is forgotten when that write is undone.
  *   The function runs again in the next section, as it would on a replica that has restarted.
- * - So is the result of a function that may read a *listed* object: one that App(scratch=...) lets handlers change
- *   (inputs.py).
+ * - The result of a function that may read a *listed* object is fleeting too (inputs.py). An object is listed if
+ *   App(scratch=...) lets handlers change it.
  * - The result of a property stays out of its object's __dict__, from where a copy of the object would take it along.
  *
  * The file has three parts. "Results" watches what a cache stores, and decides what is fleeting. "Cached functions"
@@ -27,8 +27,8 @@ static PyObject *original_property_get, *run_property;
 
 /* Results */
 
-/* Watch a cached value and its parts. `number` is that of the cache's entry, without the flags that apply only to the
- * cache itself. */
+/* Watch a cached value and its parts. They inherit the `number` of the cache's dict, apart from the flags that describe
+ * only that dict. */
 static int watch_cached(struct module_watch *watch, PyObject *value, size_t number)
 {
     if (kind_of(value))
@@ -39,11 +39,15 @@ static int watch_cached(struct module_watch *watch, PyObject *value, size_t numb
     Py_XDECREF(new_values);
     if (!new_for_python)
         return 0;
+    /* The watch keeps results alive that their caches have dropped. Once it has too many, the section has to take its
+     * slow steps, which rebuild the map of cached objects. */
     watch->has_chores |= watch->cached.count > watch->cached_max;
     /* `watch_values` has returned the objects that only Python can take apart. */
-    PyObject *new_none = Py_SIZE(new_for_python)
-                             ? ask_watch(watch, "enter_all", Py_BuildValue("(On)", new_for_python, (Py_ssize_t)number))
-                             : Py_NewRef(Py_None);
+    PyObject *new_none;
+    if (Py_SIZE(new_for_python))
+        new_none = ask_watch(watch, "enter_all", Py_BuildValue("(On)", new_for_python, (Py_ssize_t)number));
+    else
+        new_none = Py_NewRef(Py_None);
     Py_DECREF(new_for_python);
     Py_XDECREF(new_none);
     return new_none != NULL;
@@ -62,10 +66,10 @@ static int is_lasting_key(struct module_watch *watch, PyObject *key, int depth)
         int plan = plan_for(watch, Py_TYPE(key));
         return plan < 0 ? -1 : plan == SKIP; /* the watch ignores the instances of such a class */
     }
-    int result = depth < TUPLE_DEPTH_MAX;
-    for (Py_ssize_t at = 0; result > 0 && at < Py_SIZE(key); at++)
-        result = is_lasting_key(watch, PyTuple_GET_ITEM(key, at), depth + 1);
-    return result;
+    int is_lasting = depth < TUPLE_DEPTH_MAX;
+    for (Py_ssize_t at = 0; is_lasting > 0 && at < Py_SIZE(key); at++)
+        is_lasting = is_lasting_key(watch, PyTuple_GET_ITEM(key, at), depth + 1);
+    return is_lasting;
 }
 
 /* A cache with a `maxsize` keeps each result in such a link, which the garbage collector does not see. */
@@ -86,7 +90,9 @@ int forget_result(PyObject *dict, PyObject *key)
 {
     PyObject *new_entry;
     int found = PyDict_Pop(dict, key, &new_entry);
-    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) { /* the other reference is that of the cache's list of links */
+    /* A cache with a `maxsize` also keeps its links in a list, by their last use, and that list holds a reference. So a
+     * link with two references, ours and the list's, has to be taken out of the list too. */
+    if (found > 0 && is_cache_link(new_entry) && Py_REFCNT(new_entry) == 2) {
         struct cache_link *link = (struct cache_link *)new_entry;
         link->previous->next = link->next;
         link->next->previous = link->previous;
@@ -123,10 +129,13 @@ static int may_read_listed(struct module_watch *watch, const struct cached_call 
 
 int note_result(struct module_watch *watch, PyObject *dict, PyObject *key, PyObject *entry, size_t number)
 {
-    /* A result is fleeting if anything has changed since its function was called. So are all later results of the
-     * section: their functions may have used the fleeting result, and would have made its write if it had not been
-     * cached. */
-    const struct cached_call *call = watch->call; /* outside of any call, only a sweep adds results, and those are old */
+    /* `call` is NULL only if a sweep of the caches (cached_results.py) is putting an old result back. */
+    const struct cached_call *call = watch->call;
+    /* A result is fleeting if anything has changed since its function was called. The writes to an object without a
+     * barrier are not counted, so any change to a listed one of those may be the function's.
+     *
+     * All later results of the section are then fleeting too. Their functions may have got the fleeting result from
+     * its cache, and would have made the same write if that cache had been empty. */
     int has_written = call && watch->changes_count > call->changes_count;
     watch->has_fleeting |= has_written || has_changed_compared(watch, 1); /* 1 selects the listed objects */
     int is_fleeting = watch->has_fleeting;
@@ -150,7 +159,8 @@ int watch_results(struct module_watch *watch, PyObject *dict)
 /* Cached functions */
 
 /* Replace the `tp_call` of all cached functions, to note the arguments and the count of changes when a call begins.
- * The watcher of a cache's dict sees only the end of a call. */
+ * `note_result` needs both, but runs only at the end of the call, when the result enters the cache's dict.
+ * `attentive_watch` is NULL if no watch cares about this thread's writes right now. */
 static PyObject *call_cache(PyObject *cache, PyObject *arguments, PyObject *names)
 {
     struct module_watch *watch = attentive_watch();
@@ -167,7 +177,8 @@ static PyObject *call_cache(PyObject *cache, PyObject *arguments, PyObject *name
 
 /* Cached properties */
 
-/* Make `results` the cache for the properties of a watched object. */
+/* Make the dict `results` the cache for the properties of a watched object. Its keys are the addresses of the
+ * properties. It is watched like the dict of a cached function, so each new result goes through `note_result`. */
 static int keep_results(struct module_watch *watch, PyObject *object, PyObject *results)
 {
     size_t origin = watched_entry(watch, object)->number >> ORIGIN_SHIFT;
@@ -195,8 +206,9 @@ static PyObject *results_of(struct module_watch *watch, PyObject *object)
     return done ? new_results : NULL;
 }
 
-/* An object comes after the object whose property has returned it, so one pass in order finds all that are still in
- * use. */
+/* The watch has just forgotten all cached objects. Watch the results of properties again, but only for the objects that
+ * are still watched. An object may itself be the result of a property. It then comes after that property's object in
+ * the map, so one pass in order finds all that are still in use. */
 int renew_properties(struct module_watch *watch)
 {
     struct object_map former = watch->properties;

@@ -28,8 +28,10 @@ from ..undeclared.storable import kinds
 from ..undeclared.storable.leaves import leaf_of
 
 VALUES = (tuple, frozenset, list, dict, set, deque)
+"""The containers that `_is_same` compares by their content."""
 SMALL_COUNT = re.compile(r"count\(-?\d{1,18}\)")
-"""The `repr` of a count that keeps its position in a machine word."""
+"""The `repr` of an `itertools.count` that keeps its position in a machine word. C can set such a
+count back by restoring its memory."""
 
 
 class Saved(IntEnum):
@@ -53,7 +55,8 @@ class Write(NamedTuple):
     key: object
     """The key of an entry, or the offset of a slot."""
     old: tuple[Any, ...]
-    """What the write has replaced. The tuple is empty if there was no value."""
+    """What the write has replaced, as the tuple's only item: a value, the former keys in their
+    order, or a copy of the content. The tuple is empty if there was no value."""
     slot_value: tuple[Any, ...]
     """What the slot holds now, in the same form."""
     code: CodeType | None
@@ -68,14 +71,19 @@ def lasting_writes(writes: Iterable[Write]) -> Iterator[Write]:
     A location's first write has saved the value from before the section. A new order of a dict's
     keys is reported only if that dict has no other change.
     """
-    first: dict[tuple[int, int, object], Write] = {}
+    first_writes: dict[tuple[int, int, object], Write] = {}
     for write in writes:
-        first.setdefault((id(write.subject), write.saved, write.key), write)
-    changed = [each for each in first.values() if each.saved != Saved.ORDER and _lasts(each)]
-    yield from changed
-    subjects = {id(each.subject) for each in changed}
-    for write in first.values():
-        if write.saved == Saved.ORDER and id(write.subject) not in subjects and _has_moved(write):
+        location = id(write.subject), write.saved, write.key
+        first_writes.setdefault(location, write)
+    lasting = [
+        write for write in first_writes.values() if write.saved != Saved.ORDER and _lasts(write)
+    ]
+    yield from lasting
+    reported_ids = {id(write.subject) for write in lasting}
+    for write in first_writes.values():
+        if write.saved != Saved.ORDER or id(write.subject) in reported_ids:
+            continue
+        if _is_reordered(write):
             yield write
 
 
@@ -88,17 +96,22 @@ def _lasts(write: Write) -> bool:
         return has_changed(subject, write.old[0])
     if not isinstance(subject, dict):  # It is a function, which has got other code or defaults.
         return not _are_same(write.old, [getattr(subject, str(write.key))])
-    now = [dict.__getitem__(subject, write.key)] if dict.__contains__(subject, write.key) else []
-    if now and not write.old and _is_empty_default(subject, now[0]):
+    # The dict's own methods are used, so that no method of a subclass runs.
+    current: list[Any] = []  # Like `write.old`, this is empty if there is no value.
+    if dict.__contains__(subject, write.key):
+        current.append(dict.__getitem__(subject, write.key))
+    is_added = current and not write.old
+    if is_added and _is_empty_default(subject, current[0]):
         return False
-    return not _are_same(write.old, now)
+    return not _are_same(write.old, current)
 
 
-def _has_moved(write: Write) -> bool:
+def _is_reordered(write: Write) -> bool:
     """Tell whether a dict has the same keys in another order, as after `d[key] = d.pop(key)`."""
-    before = dict.fromkeys(write.old[0])
-    kept = [key for key in before if dict.__contains__(write.subject, key)]
-    return kept != [key for key in dict.__iter__(write.subject) if key in before]
+    former_keys = dict.fromkeys(write.old[0])
+    former_order = [key for key in former_keys if dict.__contains__(write.subject, key)]
+    current_order = [key for key in dict.__iter__(write.subject) if key in former_keys]
+    return former_order != current_order
 
 
 def _is_empty_default(mapping: object, value: Any) -> bool:
@@ -108,8 +121,9 @@ def _is_empty_default(mapping: object, value: Any) -> bool:
     if factory is None:
         return False
     default = factory()
+    # Reading `counts[a][b]` adds an inner defaultdict, and then adds a default to that one.
     if isinstance(default, defaultdict) and not default and type(value) is type(default):
-        return all(_is_empty_default(value, each) for each in dict.values(value))
+        return all(_is_empty_default(value, inner) for inner in dict.values(value))
     return _is_same(default, value)
 
 
@@ -123,9 +137,13 @@ def _is_same(old: Any, new: Any) -> bool:
     if old is new:
         return True
     cls = type(old)
-    if type(new) is not cls and not (issubclass(cls, VALUES) and new.__class__ is old.__class__):
-        return False
+    if type(new) is not cls:
+        # A container with a barrier has a subclass as its `type`, but its `__class__` hides that.
+        is_same_container = issubclass(cls, VALUES) and new.__class__ is old.__class__
+        if not is_same_container:
+            return False
     try:
+        # Besides containers, the values are leaves, such as Decimals, and frozen objects.
         is_value = issubclass(cls, VALUES) or leaf_of(cls) or kinds.is_changeless(cls)
         return bool(is_value and old == new)
     except Exception:  # noqa: BLE001 (the app's `__eq__` may raise anything)
@@ -138,23 +156,26 @@ def _is_same(old: Any, new: Any) -> bool:
 def content_of(subject: Any) -> Any:
     """Copy the content that `put_back` needs. Instead of a copy, this returns True if C can restore
     the object's memory directly, and None if nothing can restore the object."""
-    if isinstance(subject, OrderedDict):
+    if isinstance(subject, OrderedDict):  # The copy has keys and values in turn.
         return [part for item in OrderedDict.items(subject) for part in item]
-    if isinstance(subject, set):
+    if isinstance(subject, set):  # Unlike a loop, this lists the members without sorting them.
         return gc.get_referents(set(subject))
     if isinstance(subject, list):
         return list.copy(subject)
     if isinstance(subject, deque):
         return [*deque.__iter__(subject)]
-    if type(subject) is CellType:
+    if type(subject) is CellType:  # The list has the cell's value, or is empty.
         return gc.get_referents(subject)
     if type(subject) is count:
         return True if SMALL_COUNT.fullmatch(repr(subject)) else None
-    return None if hasattr(type(subject), "__next__") else bytes(memoryview(subject))
+    if hasattr(type(subject), "__next__"):
+        return None
+    return bytes(memoryview(subject))
 
 
 def has_changed(subject: Any, content: Any) -> bool:
-    """Compare an object whose memory has changed with its former content."""
+    """Tell whether an object whose memory has changed also differs from its former content, which
+    `content_of` has copied. Only a container or a cell can hold the same in other memory."""
     if content is None or content is True or type(content) is bytes:
         return True
     if isinstance(subject, set):

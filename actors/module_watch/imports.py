@@ -1,19 +1,25 @@
 """Follows the imports that a handler runs, and tells when their modules can be watched.
 
-A module is watched as soon as its import ends. But modules that import each other complete each other:
+Once a module is *watched*, a handler that changes it fails (see __init__.py). Normally a module is
+watched as soon as its import ends. But of two modules that import each other, one ends while the
+other is still running:
 
     # routes.py                       # views.py
     TABLE = {}                        from routes import TABLE
     import views
     TABLE["home"] = views.home
 
-If `views` were watched when it ends, `TABLE` would be too, and the last line would fail the handler.
-Whether it does could depend on the module that a query has imported first. So the modules of a *cycle*
-are watched, or forgotten, all together, when the import that entered the cycle ends. A submodule is in
-a cycle with a package whose `__init__.py` imports it.
+If `views` were watched when it ends, `TABLE` would be too, since `views` holds it. The last line of
+routes.py would then fail the handler. Which module ends first depends on which was imported first,
+perhaps by a query that only one replica has served, so replicas could disagree.
 
-A finished module that waits for its cycle keeps importlib's mark `_initializing`. The walk therefore
-skips it, and a further module that imports it joins the cycle.
+So the modules of a *cycle* are watched all together, when the import that entered the cycle ends.
+If an import fails, the finished modules that wait for it are forgotten. A submodule is in a cycle
+with a package whose `__init__.py` imports it.
+
+A finished module that waits for its cycle keeps importlib's mark `_initializing`, which has two
+effects. walk.py does not watch the module yet. And importlib reports any further import of the
+module (barriers.py), so that the importing module joins the cycle.
 """
 
 import sys
@@ -33,9 +39,10 @@ class _Import:
 
     spec: ModuleSpec
     cycle_start: int
-    """The position in the stack of the outermost import that this one is in a cycle with, or its own."""
+    """The position in the stack of the outermost import that this one is in a cycle with. While it
+    is in no cycle with an outer import, this is its own position."""
     waiting: dict[str, tuple[ModuleSpec, object]] = Factory(dict[str, tuple[ModuleSpec, object]])
-    """The finished modules of its cycle that it has imported, by name."""
+    """The finished modules that wait for this import to end, each as (spec, module), by name."""
 
 
 class RunningImports:
@@ -47,23 +54,29 @@ class RunningImports:
 
     def begin(self, spec: ModuleSpec) -> None:
         """Note that a module is about to run."""
-        self._stack.append(_Import(spec, len(self._stack)))
-        self.note_cycle(spec.name.rpartition(".")[0])
+        self._stack.append(_Import(spec, cycle_start=len(self._stack)))
+        package, _, _ = spec.name.rpartition(".")
+        self.note_cycle(package)  # A submodule depends on its package.
 
     def note_cycle(self, name: str) -> None:
-        """Note that the innermost import depends on the module of this name, which may be unfinished.
-        The cycles of libraries do not matter."""
+        """Note that the innermost import depends on the module of this name. That makes a cycle if
+        the module is still running, or waits for one that is. The cycles of libraries do not
+        matter, since libraries are not watched."""
         for position, running in enumerate(self._stack):
-            if (name == running.spec.name or name in running.waiting) and self._is_watched(name):
+            is_incomplete = name == running.spec.name or name in running.waiting
+            if is_incomplete and self._is_watched(name):
                 innermost = self._stack[-1]
                 innermost.cycle_start = min(innermost.cycle_start, position)
 
     def end(self, module: object) -> dict[str, ModuleType]:
-        """End the innermost import, and return the modules that are complete now, by name. `module` is
-        None if the import has failed. The modules of its cycle then have to run again too."""
+        """End the innermost import, and return the modules that can be watched now, by name.
+
+        `module` is None if the import has failed. The app's modules that waited for it are then
+        removed, so that the next import runs them again too.
+        """
         ended = self._stack.pop()
-        is_in_cycle = ended.cycle_start < len(self._stack)
-        if is_in_cycle:
+        is_in_outer_cycle = ended.cycle_start < len(self._stack)
+        if is_in_outer_cycle:  # The module that has imported this one belongs to that cycle too.
             outer = self._stack[-1]
             outer.cycle_start = min(outer.cycle_start, ended.cycle_start)
         if module is None:
@@ -72,22 +85,27 @@ class RunningImports:
                     entries.pop(key, None)
         else:
             ended.waiting[ended.spec.name] = ended.spec, module
-        must_wait = is_in_cycle and module is not None
+        must_wait = is_in_outer_cycle and module is not None
         for spec, _ in ended.waiting.values():
             vars(spec)["_initializing"] = must_wait
         if must_wait:
             self._stack[-1].waiting |= ended.waiting
-        if must_wait or module is None:
             return {}
+        if module is None:
+            return {}
+        # A module may have put any other object into `sys.modules` under its name.
         return {
-            name: each for name, (_, each) in ended.waiting.items() if isinstance(each, ModuleType)
+            name: imported
+            for name, (_, imported) in ended.waiting.items()
+            if isinstance(imported, ModuleType)
         }
 
 
 def references_to(module: str) -> list[tuple[dict[str, Any], str]]:
-    """List the dicts and keys under which an import leaves the module of this name."""
-    package, _, last = module.rpartition(".")
-    in_package = (
-        [(_native.attributes_of(sys.modules[package]), last)] if package in sys.modules else []
-    )
-    return [(sys.modules, module), *in_package]
+    """List the references that an import makes to the module of this name, each as (dict, key): the
+    entry in `sys.modules`, and for a submodule the attribute of its package."""
+    references: list[tuple[dict[str, Any], str]] = [(sys.modules, module)]
+    package, _, attribute = module.rpartition(".")
+    if package in sys.modules:
+        references.append((_native.attributes_of(sys.modules[package]), attribute))
+    return references

@@ -1,16 +1,26 @@
 """Tells whether a cached function may read an object that `App(scratch=...)` lists.
 
+A handler may change such a *listed* object of the app's modules, and the change is undone when the
+handler ends. The results of cached functions normally stay. But consider a listed `BUFFER`:
+
     @cache
     def size(): return len(BUFFER)  # The result depends on what the calling handler has put there.
 
-If such a result outlasted its handler, a replica that has it would disagree with one that computes it
+If this result outlasted its handler, a replica that has it would disagree with one that computes it
 anew. So caches.c forgets it when the handler ends, and each handler sees what it would see in a new
 process.
 
-Python has no barrier for reads. So this file follows all that the function can reach: its arguments, its
-closure, and the globals, methods and module members whose names occur in any code on the way. No outcome
-depends on a needless yes, which only makes the function run more often. Code that computes names, as with
-`getattr`, counts as using every member of the classes and modules that it reaches.
+Python has no hook that reports reads. So this file searches all that the function can reach: its
+arguments, its closure, and the globals, methods and module members whose names occur in any code on
+the way. The search errs toward "yes", which is safe: it only makes the function run more often.
+Code that computes names, as with `getattr`, counts as using every member of the classes and modules
+that it reaches.
+
+`Inputs` finds the starting points for a call and remembers the answers, and `_Search` does one
+search. Both rely on the *watch*, in which walk.py has registered the objects of the app's modules.
+`number_of` returns None for an object that is not watched. Otherwise it returns flags such as
+LISTED, and above them the index of the object's *origin*: the module member that leads to it. A
+*scope* is the dict of one of the app's modules or classes.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -36,16 +46,19 @@ ANY_MEMBER = frozenset({
 })  # fmt: skip
 """The names with which code reaches a member of a class or of a module without naming that member."""
 ANY_GLOBAL = frozenset({"globals", "eval", "exec"})
-"""The names with which code does the same for its own globals."""
+"""The names with which code reaches one of its own globals without naming that global."""
 NEUTRAL: tuple[object, ...] = (ABC, Enum, IntEnum, ReprEnum, StrEnum)
 """The base classes from libraries that call no methods of their subclasses, apart from special ones."""
 WRAPPERS = (kinds.CACHE, _native.Method, staticmethod, classmethod, property)
+"""The classes whose instances wrap a function."""
 DEFINITIONS = (type, ModuleType, FunctionType, *WRAPPERS)
-"""The members that count as fixed even if their whole module or class is listed. Otherwise no cached
-function of such a module could call another function and keep its results."""
+"""The types of code, as opposed to data. Such a member counts as fixed even if its whole module or
+class is listed. Otherwise no cached function of such a module could call another function and keep
+its results."""
 ANSWERS_MAX = 4096
 ARGUMENT_PARTS_MAX = 4096
-"""An argument may lead to all the objects of an actor, which no call should have to visit."""
+"""How many parts of a call's arguments are visited before the answer is simply "yes". An argument
+may lead to all the objects of an actor, which no call should have to visit."""
 
 
 class Inputs:
@@ -54,39 +67,48 @@ class Inputs:
     def __init__(
         self, watch: _native.WatchedObjects, origins: Sequence[tuple[str, object]]
     ) -> None:
-        """Set up the search. `origins` is the walk's growing list of members, with their names."""
+        """Set up the search. `origins` has the name and the value of each origin, by its index.
+        walk.py keeps adding to that list."""
         self._watch = watch
         self._origins = origins
         self.listed_keys = defaultdict[int, set[str]](set)
         """The attributes that are listed one by one, by the id of the watched dict that has them."""
         self._answers: dict[frozenset[int], tuple[bool, list[object]]] = {}
-        """The answer for each set of starting points, by their ids. The list keeps the ids in use."""
+        """The answer for each set of starting points, by their ids. The starting points are kept
+        with the answer, so that no other object can get one of those ids."""
 
     def forget_answers(self) -> None:
         """Search anew from now on, since an import may have added code."""
         self._answers.clear()
 
     def may_be_listed(self, cache: Any, arguments: object, named: object) -> bool:
-        """Tell whether a call of a cached function or property may read a listed object."""
+        """Tell whether a call of a cached function or property may read a listed object.
+
+        For a function, `arguments` is a tuple, and `named` has the keyword arguments or is None.
+        For a property, `arguments` is the object whose property is read.
+        """
         function = cache.func if isinstance(cache, cached_property) else cache.__wrapped__
         starts: list[object] = [function]
+        # Most calls pass only values such as numbers and strings. The garbage collector does not
+        # track those, and they lead nowhere.
         if named or type(arguments) is not tuple or any(map(gc.is_tracked, arguments)):
-            of_arguments = self._starts_in([arguments, named])
-            if of_arguments is None:
+            argument_starts = self._starts_in([arguments, named])
+            if argument_starts is None:
                 return True
-            starts += of_arguments
+            starts += argument_starts
         key = frozenset(map(id, starts))
         if key not in self._answers:
             if len(self._answers) >= ANSWERS_MAX:
                 self._answers.clear()
             search = _Search(self._watch, self.listed_keys, cache)
             self._answers[key] = search.finds_listed(starts), starts
-        return self._answers[key][0]
+        answer, _ = self._answers[key]
+        return answer
 
     def _starts_in(self, values: list[object]) -> list[object] | None:
         """List the functions, classes and module members that a call's arguments lead to, or return
-        None if they have too many parts. A member stands for all its parts, so that calls with
-        different rows of a table share one search."""
+        None if they have too many parts. A watched object is replaced by its origin and its class,
+        so that calls with different rows of one table share one search."""
         seen, starts = set[int](), list[object]()
         for value in values:  # The list grows during the loop.
             if len(values) > ARGUMENT_PARTS_MAX:
@@ -97,14 +119,19 @@ class Inputs:
             if issubclass(type(value), (type, ModuleType, FunctionType)):
                 starts.append(value)
             elif (number := self._watch.number_of(value)) is not None:
-                starts += self._origins[number >> ORIGIN_SHIFT][1], type(value)
+                _, member = self._origins[number >> ORIGIN_SHIFT]
+                starts += member, type(value)
             else:
                 values += filter(gc.is_tracked, gc.get_referents(value))
         return starts
 
 
 class _Search:
-    """One search for a listed object, on behalf of one cache."""
+    """One search for a listed object, on behalf of one cache.
+
+    The search is breadth-first. It does not know on which object code looks up a name: once it has
+    seen `x.total` anywhere, it follows the member `total` of every scope that it reaches.
+    """
 
     def __init__(
         self, watch: _native.WatchedObjects, listed_keys: Mapping[int, set[str]], cache: object
@@ -112,46 +139,57 @@ class _Search:
         self._number_of = watch.number_of
         self._listed_keys = listed_keys
         self._cache = cache
-        self._names = set[str]()
+        self._used_names = set[str]()
         """The names in all code that the search has reached."""
         self._scopes: list[dict[str, Any]] = []
         """The dicts of the classes and modules that it has reached."""
         self._seen: dict[int, object] = {}
-        self._has_found = False
+        """The objects that it has reached, by their ids."""
+        self._has_found_listed = False
 
     def finds_listed(self, starts: list[object]) -> bool:
         """Tell whether these objects lead to a listed one."""
-        waiting = self._unseen(starts)
-        while waiting and not self._has_found:
+        waiting = self._mark_seen(starts)
+        while waiting and not self._has_found_listed:
             code = [value for value in waiting if issubclass(type(value), DEFINITIONS)]
             data = [value for value in waiting if not issubclass(type(value), DEFINITIONS)]
-            parts = [part for value in code for part in self._parts_of_code(value)]
-            waiting = self._unseen([*parts, *self._parts_of_data(data)])
-            if not waiting:  # The code that was reached last may name further members.
-                members = (each for scope in self._scopes for each in self._used_members(scope))
-                waiting = self._unseen(members)
-        return self._has_found
+            code_parts = [part for value in code for part in self._parts_of_code(value)]
+            data_parts = self._parts_of_data(data)
+            waiting = self._mark_seen([*code_parts, *data_parts])
+            # Only now follow the members that code has named. This has to be repeated, since the
+            # code that was reached last may name further members of any scope.
+            if not waiting:
+                members = (member for scope in self._scopes for member in self._used_members(scope))
+                waiting = self._mark_seen(members)
+        return self._has_found_listed
 
-    def _unseen(self, values: Iterable[object]) -> list[object]:
-        new = {id(value): value for value in values if id(value) not in self._seen}
-        self._seen |= new
-        return [*new.values()]
+    def _mark_seen(self, values: Iterable[object]) -> list[object]:
+        """Mark these objects as seen, and return those that had not been seen before."""
+        unseen = {id(value): value for value in values if id(value) not in self._seen}
+        self._seen |= unseen
+        return [*unseen.values()]
 
     def _parts_of_data(self, values: list[object]) -> Iterable[object]:
         """Note whether one of these objects is listed, and return their parts. A table may have a
-        million rows, so this leaves the loops over the parts to C."""
+        million rows, so this uses `map` and `filter`, whose loops run in C."""
         self._note_listed(values)
-        self._has_found |= not self._listed_keys.keys().isdisjoint(map(id, values))
-        watched = (
-            each for each in values if type(each) is tuple or self._number_of(each) is not None
+        if not self._listed_keys.keys().isdisjoint(map(id, values)):
+            self._has_found_listed = True  # One of the values is a dict that has a listed key.
+        # Only watched objects are entered, and tuples, which walk.c enters without registering.
+        entered = (
+            value for value in values if type(value) is tuple or self._number_of(value) is not None
         )
-        parts = gc.get_referents(*watched)
-        self._note_listed(filterfalse(gc.is_tracked, parts))  # A bytearray, for example.
+        parts = gc.get_referents(*entered)
+        # A part that the garbage collector does not track leads nowhere, so the search ends there.
+        # But the part itself may be listed, as a bytearray can be.
+        self._note_listed(filterfalse(gc.is_tracked, parts))
         return filter(gc.is_tracked, parts)
 
     def _note_listed(self, values: Iterable[object]) -> None:
-        numbers = filter(None, set(map(self._number_of, values)))
-        self._has_found |= any(number & LISTED for number in numbers)
+        """Note whether any of these objects is listed."""
+        distinct_numbers = set(map(self._number_of, values))
+        if any(number is not None and number & LISTED for number in distinct_numbers):
+            self._has_found_listed = True
 
     def _parts_of_code(self, value: Any) -> Iterable[object]:
         """Return the objects that a class, a module, a function or its wrapper leads to directly."""
@@ -159,25 +197,27 @@ class _Search:
         if issubclass(cls, type):
             return self._enter_class(value)
         if issubclass(cls, ModuleType):
-            if self._is_scope(attributes := _native.attributes_of(value)):
+            attributes = _native.attributes_of(value)
+            if self._is_scope(attributes):
                 self._scopes.append(attributes)
-            return ()
+            return ()  # `finds_listed` later follows the members that any code names.
         if cls is FunctionType:
             return self._enter_function(value)
-        if cls is _native.Method:
+        if cls is _native.Method:  # leftfold's wrapper around a method of an actor
             return value.function, value.__wrapped__
         if issubclass(cls, property):
             return value.fget, value.fset, value.fdel
         return [value.__wrapped__]
 
     def _enter_class(self, cls: type) -> Iterable[object]:
-        """Return the members that run without being named: the special methods, or all members if a
-        library's base class may call them."""
+        """Add the scopes of a class and of its bases. Yield its metaclass, and the members that may
+        run although no code names them: the special methods, or all members if the class has a base
+        from a library, whose code the search does not read."""
         scopes = [scope for scope in map(class_dict, cls.__mro__) if self._is_scope(scope)]
         self._scopes += scopes
-        bases = (base for base in cls.__mro__ if not self._is_scope(class_dict(base)))
+        foreign_bases = (base for base in cls.__mro__ if not self._is_scope(class_dict(base)))
         has_library_base = any(
-            not kinds.is_compiled(base) and base not in NEUTRAL for base in bases
+            not kinds.is_compiled(base) and base not in NEUTRAL for base in foreign_bases
         )
         yield type(cls)
         for scope in scopes:
@@ -185,33 +225,43 @@ class _Search:
             yield from self._members(scope, names)
 
     def _enter_function(self, function: FunctionType) -> Iterable[object]:
+        """Yield what a function holds: its closure, its defaults and its attributes. For one of the
+        app's functions, also yield the globals and the modules that its code names."""
         cells = function.__closure__ or ()
-        yield from (*cells, *gc.get_referents(*cells), function.__defaults__)
-        yield from (*(function.__kwdefaults__ or {}).values(), *vars(function).values())
+        cell_contents = gc.get_referents(*cells)
+        yield from (*cells, *cell_contents, function.__defaults__)
+        keyword_defaults = function.__kwdefaults__ or {}
+        yield from (*keyword_defaults.values(), *vars(function).values())
         scope = function.__globals__
         if not self._is_scope(scope):
             return
         names = {name for code in codes_in(function.__code__) for name in code.co_names}
-        self._names |= names
-        yield from self._members(scope, names if names.isdisjoint(ANY_GLOBAL) else scope)
+        self._used_names |= names
+        may_use_any_global = not names.isdisjoint(ANY_GLOBAL)
+        yield from self._members(scope, scope if may_use_any_global else names)
         package = scope.get("__package__")
-        for name in names:  # The function may import these.
+        for name in names:  # Any name may be that of a module which the function imports.
             yield sys.modules.get(name)
             yield sys.modules.get(f"{package}.{name}")
 
     def _used_members(self, scope: dict[str, Any]) -> Iterable[object]:
-        return self._members(scope, self._names if self._names.isdisjoint(ANY_MEMBER) else scope)
+        """Return the members of a scope that the code which was reached so far may use."""
+        may_use_any_member = not self._used_names.isdisjoint(ANY_MEMBER)
+        return self._members(scope, scope if may_use_any_member else self._used_names)
 
     def _members(self, scope: dict[str, Any], names: Iterable[str]) -> Iterator[object]:
-        """Yield these members of a module or a class, and note whether a handler may assign one."""
-        is_all_listed = bool((self._number_of(scope) or 0) & LISTED)
+        """Yield the members of a scope that have these names, or None for a name that it lacks.
+        A name that a handler may assign counts as a listed object, whatever it holds now."""
+        is_scope_listed = bool((self._number_of(scope) or 0) & LISTED)
         listed_keys = self._listed_keys.get(id(scope), ())
         for name in [*names]:
             value = scope.get(name)
             is_data = name in scope and not _is_definition(name, value)
-            # A cache that is listed itself may call itself. Its listing is about its results.
-            is_listed = name in listed_keys and value is not self._cache
-            self._has_found |= is_listed or (is_all_listed and is_data)
+            # A recursive cached function reaches its own name. If that name is listed, the listing
+            # lets handlers change the function's results, and is no reason to forget them.
+            is_name_listed = name in listed_keys and value is not self._cache
+            if is_name_listed or (is_scope_listed and is_data):
+                self._has_found_listed = True
             yield value
 
     def _is_scope(self, attributes: dict[str, Any]) -> bool:
@@ -219,6 +269,7 @@ class _Search:
 
 
 def _is_definition(name: str, value: object) -> bool:
+    """Tell whether a member is code, or has a special name such as `__doc__`."""
     return str(name).startswith("__") or issubclass(type(value), DEFINITIONS)
 
 

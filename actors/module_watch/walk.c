@@ -8,6 +8,9 @@
  *
  * A module may hold a million rows, so this part is in C. walk.py takes modules, classes, functions and the objects
  * of libraries apart. It also says once for each class what to do with its instances, which is the class's *plan*.
+ *
+ * The watch has its entries in two maps: `lasting` for the objects that the modules hold, and `cached` for those that
+ * only a cached result holds. `kind_of` is true for an immutable scalar, which needs no watching.
  */
 #include "module_watch.h"
 
@@ -20,7 +23,7 @@ struct walk {
     struct module_watch *watch;
     size_t number; /* the flags and the origin that each new entry gets (enum watch_flags) */
     PyObject *waiting; /* a list of the objects whose parts are still to be visited */
-    PyObject *others;  /* a list of the objects for Python */
+    PyObject *for_python; /* a list of the objects that walk.py has to take apart */
     int depth; /* the number of tuples that `visit` is inside of */
 };
 
@@ -60,30 +63,34 @@ static int visit(PyObject *value, void *context)
     struct module_watch *watch = walk->watch;
     if (kind_of(value))
         return 0;
+    /* A tuple cannot change, so it needs no entry. Only a deeply nested one is queued, to bound the recursion. */
     if (PyTuple_CheckExact(value) && walk->depth < TUPLE_DEPTH_MAX) {
         walk->depth++;
         int status = PyTuple_Type.tp_traverse(value, visit, walk);
         walk->depth--;
         return status;
     }
+    /* The state consists of containers whose writes the undo log tracks, and of objects that an actor owns. */
     int is_state = is_tracked(value) || is_actors(owner_number(value));
     int plan = is_state ? SKIP : plan_for(watch, unwatched_class_of(value));
-    if (plan <= SKIP)
+    if (plan <= SKIP) /* SKIP is 0, and an error is -1 */
         return plan;
     if (find_object(&watch->lasting, value, 0, NULL) || find_object(&watch->cached, value, 0, NULL))
         return 0;
-    struct mapped *entry = map_object(walk->number & IS_CACHED ? &watch->cached : &watch->lasting, value, 0, NULL);
+    struct object_map *entries = walk->number & IS_CACHED ? &watch->cached : &watch->lasting;
+    struct mapped *entry = map_object(entries, value, 0, NULL);
     if (!entry)
         return -1;
     entry->number = walk->number;
+    /* A write to an instance of a Python class tests these two filters before it looks for an entry. */
     if (PyType_HasFeature(Py_TYPE(value), Py_TPFLAGS_HEAPTYPE))
         may_be_watched[filter_index(value)] = may_be_watched_class[filter_index(Py_TYPE(value))] = 1;
     if (plan == ENTER_AND_MARK && watch->marks_constants)
-        set_owner(value, CONSTANT);
-    return PyList_Append(plan == ASK_PYTHON ? walk->others : walk->waiting, value);
+        set_owner(value, CONSTANT); /* an actor then stores the object by its name, and never a copy */
+    return PyList_Append(plan == ASK_PYTHON ? walk->for_python : walk->waiting, value);
 }
 
-/* Give an object its barrier, and visit its parts. */
+/* Give an object its barrier, and visit its parts. Unlike `visit`, this returns 0 with an exception set. */
 static int enter(struct walk *walk, PyObject *value)
 {
     PyTypeObject *class = unwatched_class_of(value);
@@ -99,15 +106,15 @@ static int enter(struct walk *walk, PyObject *value)
 PyObject *watch_values(struct module_watch *watch, PyObject *values, size_t number)
 {
     struct walk walk = {watch, number, PyList_New(0), PyList_New(0), 0};
-    int done = walk.waiting && walk.others;
+    int done = walk.waiting && walk.for_python;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(values); at++)
         done = visit(PySequence_Fast_GET_ITEM(values, at), &walk) == 0;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(walk.waiting); at++)
         done = enter(&walk, PyList_GET_ITEM(walk.waiting, at));
     Py_XDECREF(walk.waiting);
     if (!done)
-        Py_CLEAR(walk.others);
-    return walk.others;
+        Py_CLEAR(walk.for_python);
+    return walk.for_python;
 }
 
 int mark_if_unique(struct module_watch *watch, PyObject *value)

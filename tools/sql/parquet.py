@@ -2,6 +2,10 @@
 
 Parquet's own interval has only milliseconds and no sign, so an INTERVAL becomes Arrow's duration in
 microseconds. A note reports each column that gets a type of another kind.
+
+There are two steps. `storable` converts values in SQL, before the rows are fetched. `write_parquet`
+then casts the fetched Arrow columns. Both also reach the values inside lists, maps and structs. A
+`kind` is always a DuckDB type.
 """
 
 import importlib
@@ -33,11 +37,13 @@ def storable(relation: DuckDBPyRelation) -> DuckDBPyRelation:
     """Return the result with each INTERVAL as a number of microseconds, each UUID as bytes, and the
     types in AS_TEXT as strings. `write_parquet` then gives the first two their Arrow types.
     """
+    # `#1` is the first column. `mapped` applies `_storable` to each scalar inside a column.
     values = (mapped(f"#{at}", kind, _storable) for at, kind in enumerate(relation.types, 1))
     return relation.project(", ".join(values))
 
 
 def _storable(value: str, kind: DuckDBPyType) -> str:
+    """Return the SQL that converts the scalar expression `value`."""
     if kind.id == "interval":
         parts = (
             f"datepart('{part}', {value})::hugeint * {size}" for part, size in MICROSECONDS.items()
@@ -58,6 +64,7 @@ def write_parquet(
         scalars = _scalars(kind)
         for lacking in sorted(scalars & AS_TEXT):
             notes.append(f"Parquet has no {lacking.upper()}, so {column.name} holds it as text.")
+        # Each of these takes two casts: first to the type in which Arrow stores it, then to its own.
         if "uuid" in scalars:
             for target in (pa.binary(16), pa.uuid()):
                 array = array.cast(_replacing("uuid", target, array.type, kind))
@@ -83,17 +90,24 @@ def _scalars(kind: DuckDBPyType) -> set[str]:
     return {id for _, part in parts_of(kind) for id in _scalars(part)} or {kind.id}
 
 
-def _replacing(scalar: str, target: Any, stored: Any, kind: DuckDBPyType) -> Any:
-    """The Arrow type `stored`, with `target` wherever `kind` has this scalar type."""
+def _replacing(scalar: str, target: Any, arrow_type: Any, kind: DuckDBPyType) -> Any:
+    """Return `arrow_type`, with the Arrow type `target` wherever `kind` has the type `scalar`.
+
+    `arrow_type` and `kind` describe the same column, so they are walked side by side. Only `kind`
+    still shows which values were UUIDs or intervals.
+    """
     if scalar not in _scalars(kind):
-        return stored
+        return arrow_type
     parts = [part for _, part in parts_of(kind)]
     if not parts:
         return target
-    fields = [stored.key_field, stored.item_field] if kind.id == "map" else None
+    if kind.id == "map":
+        old_fields = [arrow_type.key_field, arrow_type.item_field]
+    else:
+        old_fields = [arrow_type.field(at) for at in range(len(parts))]
     fields = [
         field.with_type(_replacing(scalar, target, field.type, part))
-        for field, part in zip(fields or map(stored.field, range(len(parts))), parts, strict=True)
+        for field, part in zip(old_fields, parts, strict=True)
     ]
     if kind.id == "map":
         return pa.map_(*fields)

@@ -4,6 +4,9 @@ DuckDB divides and averages in floating point, and drops places when it needs on
 DECIMALs. Neither shows in the statement's text, and the result's types may hide it, so this module
 reads the bound plan, in which every expression has a type and every implicit cast is visible. A
 cast that the statement itself spells out is not reported, since its author has asked for it.
+
+The plan is JSON, and a `Node` is one of its objects. A type's *id* is its name without parameters,
+such as "DECIMAL". *Places* are the digits after the decimal point.
 """
 
 import json
@@ -28,6 +31,7 @@ WRITTEN_CAST = re.compile(
     r"(?:(?P<float>double|float|real)|(?P<nested>struct|map)|dec|numeric)",
     re.IGNORECASE | re.DOTALL,
 )
+"""Matches `::type` or `cast(... as type`, if the type is a float, a struct, a map or a DECIMAL."""
 IN_FLOATING_POINT = (
     "The statement computes with a DECIMAL in floating point, which rounds it. For an exact result "
     "with 2 places, write decimal_division(a, b, 2) instead of a / b, and "
@@ -56,7 +60,7 @@ def find_rounding(
         nodes = [] if plan["error"] else list(nodes_of(plan))
     except RecursionError:
         nodes = []
-    if not nodes:  # A PIVOT has no plan until it has run.
+    if not nodes:  # A PIVOT has no plan until it has run, so guess from the types alone.
         has_decimals = any("decimal" in str(table.schema.types) for table in tables.values())
         has_floats = any(kind in FLOATS for kind in result_types)
         return [IN_FLOATING_POINT] if has_decimals and has_floats else []
@@ -71,7 +75,7 @@ def _rounding_in(node: Node, statement: bytes) -> str:
     operands = [child for child in _children(node) if _id_of(child) == "DECIMAL"]
     if _id_of(node) in FLOATS:
         return IN_FLOATING_POINT if any(map(_reads_decimals, operands)) else ""
-    name = node.get("qname", {}).get("path", [""])[-1]
+    name = node.get("qname", {}).get("path", [""])[-1]  # That of a function, or else "".
     if name in INTERPOLATING and _places(node):
         return (
             f"{name} cuts off places of a DECIMAL. For one of the values, use quantile_disc. To "
@@ -84,12 +88,14 @@ def _rounding_by_cast(cast: Node) -> str:
     """Describe the rounding that a cast causes, if any. It may also convert the DECIMALs inside a
     list, a map or a struct."""
     source = cast["children"][0]
-    before, after = _places(source), _places(cast)
-    # A DECIMAL has become a float. That matters only if the value comes from a table.
-    if len(after) < len(before) and _has_floats(cast):
-        is_read = any(each.get("expression_class") in READING for each in nodes_of(source))
+    # Each list has one number for each DECIMAL in the type.
+    source_places, target_places = _places(source), _places(cast)
+    has_fewer_decimals = len(target_places) < len(source_places)
+    if has_fewer_decimals and _has_floats(cast):
+        # A DECIMAL has become a float. That matters only if the value comes from a table.
+        is_read = any(node.get("expression_class") in READING for node in nodes_of(source))
         return IN_FLOATING_POINT if is_read else ""
-    for needed, kept in zip(before, after, strict=False):
+    for needed, kept in zip(source_places, target_places, strict=False):
         if needed > kept:
             return (
                 f"The statement would round a DECIMAL from {needed} places to {kept}, to combine it "
@@ -114,7 +120,10 @@ def _is_written_cast(node: Node, statement: bytes) -> bool:
         return False
     # The text must name the kind of type that this node casts to: a float, or a DECIMAL. A struct
     # or a map may hold either.
-    return bool(cast["nested"]) or bool(cast["float"]) == _has_floats(node)
+    if cast["nested"]:
+        return True
+    names_float = bool(cast["float"])
+    return names_float == _has_floats(node)
 
 
 def _reads_decimals(expression: Node) -> bool:
@@ -123,9 +132,9 @@ def _reads_decimals(expression: Node) -> bool:
     for node in nodes_of(expression):
         if _id_of(node) != "DECIMAL" or "expression_class" not in node:
             continue
-        if node["expression_class"] in READING or SOURCES.intersection(
-            map(_id_of, _children(node))
-        ):
+        if node["expression_class"] in READING:
+            return True
+        if any(_id_of(child) in SOURCES for child in _children(node)):
             return True
     return False
 
@@ -139,7 +148,7 @@ def _is_cast(node: Node) -> bool:
 
 
 def _type_of(expression: Node) -> Node:
-    """Empty for a node that is no expression."""
+    """Return the type of an expression, or an empty dict for a node that is no expression."""
     if expression.get("type") == "VALUE_CONSTANT":
         return expression["value"]["type"]
     return expression.get("return_type", {})
@@ -154,10 +163,11 @@ def _has_floats(expression: Node) -> bool:
 
 
 def _places(expression: Node) -> list[int]:
-    """Return the decimal places of each DECIMAL in an expression's type, the most first, or of a
-    number in quotes."""
+    """Return the places of each DECIMAL in an expression's type, the most first. For a number in
+    quotes, such as '1.250', return the places that it needs, which are 2."""
     if expression.get("type") == "VALUE_CONSTANT" and _id_of(expression) == "VARCHAR":
-        return [len(str(expression["value"].get("value")).partition(".")[2].rstrip("0"))]
+        _, _, fraction = str(expression["value"].get("value")).partition(".")
+        return [len(fraction.rstrip("0"))]
     decimals = (part for part in nodes_of(_type_of(expression)) if part.get("id") == "DECIMAL")
     details: list[Node] = [each.get("type_info") or {} for each in decimals]
     return sorted((each.get("scale", 0) for each in details), reverse=True)

@@ -11,6 +11,11 @@ safe side: when in doubt, a column counts as read and as computed with.
 For example, `select price from Trade where cents > 5 order by fee::double` reads three columns. It
 only lists `price`, and computes with `cents` and `fee`. Of those two, only `cents` is *uncast*:
 `fee` could be passed as text, since the statement casts it to a number itself.
+
+`analyze` is the entry point, and `_needs_of` puts a `Needs` together from the functions that follow
+it. These take either a `query`, which is the root node of a SELECT, or `nodes`, which is a flat list
+of all nodes of a tree, beginning with its root. A query's `modifiers` are its ORDER BY, DISTINCT and
+LIMIT. A *whole row* is a table's name that is used as a column, as in `select t from Trade t`.
 """
 
 import json
@@ -45,6 +50,7 @@ STAR_OPTIONS = (
     "qualified_exclude_list",
     "expr",
 )
+"""The keys under which a star has its options, as in `t.*` or `* EXCLUDE (fee)`."""
 Node = dict[str, Any]
 
 
@@ -69,8 +75,9 @@ class Needs:
     """The columns that the statement may compare or calculate with as they are, rather than cast
     first."""
     if_keys_differ: Needs | None = None
-    """What the statement reads of a table with one row for each key, if its ORDER BY ALL begins
-    with the key. The other columns then break no ties."""
+    """The smaller needs that apply if no two rows have the same `key`. This is set only for a
+    statement such as `select * from Account order by all`, which sorts by all columns, beginning
+    with the key. If the keys differ, the other columns are never compared, but only listed."""
 
     def table(self, name: str) -> bool:
         """Whether this table's rows must be loaded."""
@@ -116,18 +123,18 @@ def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
         nodes = [] if tree["error"] else list(nodes_of(tree["statements"][0]["node"]))
     except RecursionError:
         nodes = []
-    if not nodes:
+    if not nodes:  # Without a tree, any word may name a table, and all columns count as read.
         spellings = frozenset(IDENTIFIER.findall(statement))
         return Needs(None if DYNAMIC_TABLES & words else words, None, spellings=spellings)
     _mark_order_by_all(nodes)
-    by_key = _without_order_by_key(nodes[0])
-    if_keys_differ = None if by_key is None else _needs_of(list(nodes_of(by_key)), words)
+    unordered = _without_order_by_key(nodes[0])
+    if_keys_differ = None if unordered is None else _needs_of(list(nodes_of(unordered)), words)
     return evolve(_needs_of(nodes, words), if_keys_differ=if_keys_differ)
 
 
 def _mark_order_by_all(nodes: list[Node]) -> None:
     """Give the star that stands for ORDER BY ALL the class ALL, so that it is not taken for
-    a `*`."""
+    a `*`. DuckDB parses that clause as `ORDER BY COLUMNS(*)`."""
     for node in nodes:
         if node.get("type") == "ORDER_MODIFIER" and len(node["orders"]) == 1:
             key = node["orders"][0]["expression"]
@@ -139,12 +146,14 @@ def _without_order_by_key(query: Node) -> Node | None:
     """Return a copy of the query without its ORDER BY ALL, or None unless the first column of that
     order is the key.
     """
-    others = [each for each in query["modifiers"] if not _is_order_by_all(each)]
-    if query["type"] != "SELECT_NODE" or others == query["modifiers"]:
+    kept = [modifier for modifier in query["modifiers"] if not _is_order_by_all(modifier)]
+    if query["type"] != "SELECT_NODE" or kept == query["modifiers"]:
         return None
     first = query["select_list"][0]
     is_key = first["class"] == "COLUMN_REF" and [*map(str.lower, first["column_names"])] == ["key"]
-    return deepcopy(query | {"modifiers": others}) if is_key or _is_plain_star(first) else None
+    if is_key or _is_plain_star(first):  # A star begins with the key, if the table has one.
+        return deepcopy(query | {"modifiers": kept})
+    return None
 
 
 def _is_order_by_all(modifier: Node) -> bool:
@@ -156,8 +165,17 @@ def _is_plain_star(item: Node) -> bool:
 
 
 def _needs_of(nodes: list[Node], words: frozenset[str]) -> Needs:
-    sorted_names = _lower(_column_names(list(_sorted(nodes))))
-    needs = Needs(words, None, None, sorted_names, words, _spellings(nodes))
+    """Work out the needs of the query that has these nodes. This changes the tree (`_uncast`)."""
+    sorted_names = _lower(_column_names(list(_sorted_expressions(nodes))))
+    # Begin with the safe assumptions, and narrow them down below.
+    needs = Needs(
+        tables=words,
+        columns=None,
+        computed=None,
+        sorted=sorted_names,
+        words=words,
+        spellings=_spellings(nodes),
+    )
     # A table function may take a table by its name, as histogram(Account, cents) does.
     if any(node.get("type") == "TABLE_FUNCTION" for node in nodes):
         return evolve(needs, tables=None if DYNAMIC_TABLES & words else words)
@@ -169,8 +187,11 @@ def _needs_of(nodes: list[Node], words: frozenset[str]) -> Needs:
 
 
 def _uncast(nodes: list[Node], *, has_all_names: bool) -> frozenset[str] | None:
-    """Return the columns that the query may compute with uncast, or None for all. This removes the
-    columns that are cast from the tree, and looks at what is left.
+    """Return the columns that the query may compute with uncast, or None for all.
+
+    This removes the columns that are cast from the tree, and looks at what is left. If the query is
+    too complex for `_computed`, every column that it still names counts. That is safe only with
+    `has_all_names`, which says that the query names each column that it reads.
     """
     for node in nodes:
         if node.get("class") == "CAST" and node["child"]["class"] == "COLUMN_REF":
@@ -189,41 +210,49 @@ def _computed(query: Node) -> frozenset[str] | None:
     """
     if query["type"] != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
         return None
-    # `listed` has the items of the select list that merely show columns. `rest` has all other nodes
-    # of the query, and the listed items by which it sorts. Any column in `rest` is computed with.
+    # These items of the select list merely show columns.
     listed = [
         item
         for item in query["select_list"]
         if item["class"] in ("COLUMN_REF", "STAR")
         and not (item.get("replace_list") or item.get("rename_list"))
     ]
-    others = [item for item in query["select_list"] if item not in listed]
-    rest = list(nodes_of([query | {"select_list": others}, list(_sort_keys(query))]))
-    is_grouped = query["group_expressions"] or query["aggregate_handling"] != "STANDARD_HANDLING"
-    if is_grouped or query["from_table"]["column_name_alias"] or any(map(_is_implicit, rest)):
-        return None
-    if any(node.get("type") == "DISTINCT_MODIFIER" for node in rest):
-        return None
+    unlisted = [item for item in query["select_list"] if item not in listed]
+    query_without_listed = query | {"select_list": unlisted}
+    # Every column in the rest of the query is computed with, and so is a listed one that it sorts by.
+    computing = list(nodes_of([query_without_listed, list(_sort_keys(query))]))
+
+    # Give up if the query may compute with columns that `computing` does not name. GROUP BY ALL has
+    # no expressions, but another `aggregate_handling`.
     table = query["from_table"]
+    is_grouped = query["group_expressions"] or query["aggregate_handling"] != "STANDARD_HANDLING"
+    if is_grouped or table["column_name_alias"] or any(map(_is_implicit, computing)):
+        return None
+    if any(node.get("type") == "DISTINCT_MODIFIER" for node in computing):
+        return None
     whole_rows = _lower([table["table_name"], table["alias"]])
-    references = (node for node in rest if node.get("class") == "COLUMN_REF")
+    references = (node for node in computing if node.get("class") == "COLUMN_REF")
     if any(node["column_names"][-1].lower() in whole_rows for node in references):
         return None
-    names = _lower(_column_names(rest))
+
+    names = _lower(_column_names(computing))
     # A listed column is computed with too if the rest of the query uses its alias.
     aliased = [item for item in listed if item["alias"].lower() in names]
     return names | _lower(_column_names(aliased))
 
 
-def _sorted(nodes: list[Node]) -> Iterator[Node]:
+def _sorted_expressions(nodes: list[Node]) -> Iterator[Node]:
     """The expressions whose values are put in order."""
     for node in nodes:
         if node.get("type") == "SELECT_NODE":
-            # JSON may break the ties of ORDER BY ALL, which only makes the order repeatable.
-            is_by_all = any(map(_is_order_by_all, node["modifiers"]))
-            yield from node["select_list"][:1] if is_by_all else _sort_keys(node)
+            if any(map(_is_order_by_all, node["modifiers"])):
+                # Only the first column counts. The others just break ties, for which even the
+                # order of a column that is loaded as JSON text will do.
+                yield from node["select_list"][:1]
+            else:
+                yield from _sort_keys(node)
         yield from (order["expression"] for order in node.get("orders", ()))
-        if node.get("function_name") in SORTING:
+        if node.get("function_name") in SORTING:  # The last argument is the one that is compared.
             yield from (argument["expression"] for argument in node["arguments"][-1:])
 
 
@@ -233,6 +262,7 @@ def _sort_keys(query: Node) -> Iterator[Node]:
     has_star = any(item["class"] == "STAR" for item in items)
     for modifier in query["modifiers"]:
         for key in (order["expression"] for order in modifier.get("orders", ())):
+            # With a star in the select list, it is unknown which column a number stands for.
             if key["class"] in ("STAR", ALL) or (key["class"] == "CONSTANT" and has_star):
                 yield from items
             elif key["class"] == "CONSTANT":
@@ -250,6 +280,7 @@ def _column_names(nodes: list[Node]) -> list[str]:
 
 
 def _spellings(nodes: list[Node]) -> frozenset[str]:
+    """Return the names of the tables, columns and fields in these nodes, as they are written."""
     names = {*_column_names(nodes), *(node.get("table_name", "").strip('"') for node in nodes)}
     for node in nodes:
         names.update(node.get("using_columns", ()))
@@ -259,6 +290,7 @@ def _spellings(nodes: list[Node]) -> frozenset[str]:
 
 
 def _is_implicit(node: Node) -> bool:
+    """Return whether a node reads columns without naming them."""
     return any(str(node.get(key)) in IMPLICIT_COLUMNS for key in ("class", "type", "ref_type"))
 
 
@@ -300,4 +332,5 @@ def nodes_of(tree: object) -> Iterator[Node]:
 
 
 def _values(nodes: list[Node], key: str) -> frozenset[str]:
+    """Return the texts that these nodes have under a key, in lower case."""
     return frozenset(node[key].lower() for node in nodes if node.get(key))

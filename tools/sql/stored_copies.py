@@ -56,7 +56,7 @@ def with_stored_places(
         if tree["error"]:
             return None
         query = tree["statements"][0]["node"]
-        shown = _extend(query, stored, len(names))
+        shown_positions = _extend(query, stored, len(names))
         ((text,),) = database.execute(
             "select json_deserialize_sql(?)", [json.dumps(tree)]
         ).fetchall()
@@ -64,18 +64,24 @@ def with_stored_places(
             for column in _marked_columns(stored[name]):
                 table = table.append_column(_hidden(column), stored[name][column])
             database.register(name, table)
+        # Pick the columns to show, under their original names. `#1` is DuckDB's first column.
         aliases = (name.replace('"', '""') for name in names)
-        columns = (f'#{at + 1} as "{alias}"' for at, alias in zip(shown, aliases, strict=True))
+        columns = (
+            f'#{at + 1} as "{alias}"' for at, alias in zip(shown_positions, aliases, strict=True)
+        )
         relation = database.sql(text).project(", ".join(columns))
         return Extended(relation, all(map(_is_listed, query["select_list"])))
     except _Unsupported, RecursionError, duckdb.Error:
+        # Take the hidden columns away again, or a star in the original statement would show them.
         for name, table in tables.items():
             database.register(name, table)
         return None
 
 
 def _extend(query: Node, stored: Tables, count: int) -> list[int]:
-    """Append the hidden columns to the select list. Returns the positions of the items to show."""
+    """Append the hidden columns to the select list. `count` is the number of columns in the
+    original result. For each of those, this returns the position of the item to show: its own, or
+    that of its hidden copy."""
     if query["type"] != "SELECT_NODE" or query["cte_map"]["map"]:
         raise _Unsupported
     is_distinct = any(each["type"] == "DISTINCT_MODIFIER" for each in query["modifiers"])
@@ -93,7 +99,7 @@ def _extend(query: Node, stored: Tables, count: int) -> list[int]:
         if _redirect(copy, sources):
             shown[position] = len(items)
             items.append(copy)
-    if len(items) == count:
+    if len(items) == count:  # No selected column has a hidden copy.
         raise _Unsupported
     return shown
 
@@ -116,7 +122,9 @@ def _expanded(item: Node, sources: Tables) -> list[Node]:
     """The columns that a star of one table stands for, or else the item itself."""
     if item["class"] != "STAR":
         return [item]
-    source = item["relation_name"].lower() or (next(iter(sources)) if len(sources) == 1 else "")
+    source = item["relation_name"].lower()  # The `t` of `t.*`
+    if not source and len(sources) == 1:
+        source = next(iter(sources))
     options = "replace_list", "rename_list", "qualified_exclude_list", "columns", "expr"
     if source not in sources or any(item[option] for option in options):
         raise _Unsupported
@@ -136,6 +144,7 @@ def _redirect(item: Node, sources: Tables) -> bool:
         redirected = False
         for argument in item["arguments"]:
             inner = argument["expression"]
+            # An unnamed field is called after its column, and must not get the hidden one's name.
             if not argument["name"] and inner["class"] == "COLUMN_REF":
                 argument["name"] = inner["alias"] = inner["column_names"][-1]
             redirected |= _redirect(inner, sources)
@@ -146,16 +155,18 @@ def _redirect(item: Node, sources: Tables) -> bool:
     is_qualified = len(path) > 1 and path[0].lower() in sources
     tables = [sources[path[0].lower()]] if is_qualified else sources.values()
     # The column's name is the path's second part if the first names a table, and else the first.
-    column = path[is_qualified].lower()
+    column_at = 1 if is_qualified else 0
+    column = path[column_at].lower()
     owners = [table for table in tables if column in map(str.lower, table.column_names)]
-    if not any(column in map(str.lower, _marked_columns(table)) for table in owners):
-        if not owners:  # The reference names an earlier item.
-            raise _Unsupported
+    if not owners:  # The reference names an earlier item of the select list, and no table's column.
+        raise _Unsupported
+    has_hidden_copy = any(column in map(str.lower, _marked_columns(table)) for table in owners)
+    if not has_hidden_copy:
         return False
     # The tables are joined by this column, and may differ in its decimal places.
     if len(owners) > 1:
         raise _Unsupported
-    path[is_qualified] = _hidden(path[is_qualified])
+    path[column_at] = _hidden(path[column_at])
     return True
 
 
@@ -164,6 +175,7 @@ def _is_struct(item: Node) -> bool:
 
 
 def _is_listed(item: Node) -> bool:
+    """Return whether a selected item only shows columns, and computes nothing."""
     if _is_struct(item):
         return all(_is_listed(argument["expression"]) for argument in item["arguments"])
     return item["class"] == "COLUMN_REF"

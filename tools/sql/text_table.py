@@ -41,8 +41,8 @@ def _width(cell: str | None) -> int:
 def _narrowed(widths: list[int], room: int) -> list[int]:
     """Fit the widths into the room. Narrow columns keep theirs, and the others share the rest
     equally."""
-    for kept, width in enumerate(sorted(widths)):
-        share = max(room // (len(widths) - kept), WRAPPED_WIDTH_MIN)
+    for kept_count, width in enumerate(sorted(widths)):
+        share = max(room // (len(widths) - kept_count), WRAPPED_WIDTH_MIN)
         if width > share:
             return [min(each, share) for each in widths]
         room -= width
@@ -50,12 +50,13 @@ def _narrowed(widths: list[int], room: int) -> list[int]:
 
 
 def _row_lines(row: Row, columns: Sequence[Column], widths: list[int], dim: str) -> Iterator[str]:
-    cells = [_wrapped(cell, width) for cell, width in zip(row, widths, strict=True)]
-    for parts in zip_longest(*cells, fillvalue=""):
+    """Yield the lines of one row, as many as its tallest cell has. `dim` is the format for NULL."""
+    lines_by_cell = [_wrapped(cell, width) for cell, width in zip(row, widths, strict=True)]
+    for cell_lines in zip_longest(*lines_by_cell, fillvalue=""):
         padded: list[str] = []
-        for part, cell, column, width in zip(parts, row, columns, widths, strict=True):
-            padding = " " * (width - cell_len(part))
-            text = dim.format(part) if cell is None else part
+        for line, cell, column, width in zip(cell_lines, row, columns, widths, strict=True):
+            padding = " " * (width - cell_len(line))
+            text = dim.format(line) if cell is None else line
             padded.append(padding + text if column.is_number else text + padding)
         yield GAP.join(padded).rstrip()
 

@@ -16,6 +16,10 @@ tables and columns.
 
 A DECIMAL column has one number of places, so its values may be *padded* with zeros. For JSON and
 CSV, such tables are loaded a second time, with each value's own places (stored_copies.py).
+
+A position in the log is an entry's *index*, and optionally the *ordinal* of a command within that
+entry. Besides the tables of actors, there are the *log's tables*, such as `commands` and `events`,
+which are filled during the replay.
 """
 
 import gc
@@ -83,7 +87,8 @@ def main() -> int:
     """Run the job that arrives on stdin."""
     job = msgspec.json.decode(sys.stdin.buffer.read(), type=Job)
     die_with_parent(job.parent)
-    make_expendable()
+    make_expendable()  # If the machine runs out of memory, this process should go before a replica.
+    # The replay makes many objects that stay, so frequent collections would only cost time.
     gc.freeze()
     gc.set_threshold(1_000_000)
     try:
@@ -120,7 +125,8 @@ def execute(job: Job) -> Result:
     """Run the statement and write its rows. Raises OperatorError, duckdb.Error and OSError."""
     database = _sandbox(job)
     needs = Needs(frozenset(), None) if job.statement is None else analyze(database, job.statement)
-    since = BEGINNING if job.since == EARLIEST else reach_of(job.since) or BEGINNING
+    since = BEGINNING if job.since == EARLIEST else (reach_of(job.since) or BEGINNING)
+    # The history has to reach back to `since` only if the statement reads the log's tables.
     history = open_history(
         Path(job.directory), reach_of(job.at), since if _log_tables(needs) else None
     )
@@ -131,21 +137,23 @@ def execute(job: Job) -> Result:
     tables = loader.tables(converter)
     for name, table in tables.items():
         database.register(name, table)
-    stored = loader.with_marked_decimals(tables, converter) if converter.padded else None
+    unpadded = loader.with_marked_decimals(tables, converter) if converter.padded else None
 
     _report(job, Report("executing", resident_bytes(os.getpid())))
     relation = database.sql(job.statement or LIST_TABLES)
     if relation is None:  # pyright: ignore[reportUnnecessaryComparison]
         raise OperatorError("The statement has no result: write a SELECT.")
     if job.statement is not None:
-        read = {name: table for name, table in tables.items() if needs.table(name)}
-        loader.flaws += find_rounding(
-            _sandbox(job), job.statement, read, [*map(str, relation.types)]
-        )
+        read_tables = {name: table for name, table in tables.items() if needs.table(name)}
+        result_types = [*map(str, relation.types)]
+        loader.flaws += find_rounding(_sandbox(job), job.statement, read_tables, result_types)
     loader.require_exact()
+    # Where possible, show the unpadded Decimals. Otherwise a note may warn of the padded ones.
     is_only_listed = False
-    if stored and (extended := with_stored_places(database, job.statement or "", tables, stored)):
-        relation, is_only_listed = extended
+    if unpadded:
+        extended = with_stored_places(database, job.statement or "", tables, unpadded)
+        if extended:
+            relation, is_only_listed = extended
     columns, types = formats.columns_of(relation), relation.types
     if not is_only_listed:
         converter.check_padded(columns)
@@ -159,11 +167,10 @@ def execute(job: Job) -> Result:
     _report(job, Report("executed"))
 
     loader.notes += _write(job, table, columns, types)
-    time_ns, notes = (
-        time_ns_of(history, loader.index),
-        list(dict.fromkeys(loader.flaws + loader.notes)),
-    )
-    return Result(columns, [], len(table), len(table) < len(fetched), loader.index, time_ns, notes)
+    time_ns = time_ns_of(history, loader.index)
+    notes = list(dict.fromkeys(loader.flaws + loader.notes))
+    is_truncated = len(table) < len(fetched)
+    return Result(columns, [], len(table), is_truncated, loader.index, time_ns, notes)
 
 
 def _write(job: Job, table: Any, columns: list[Column], types: list[Any]) -> list[str]:
@@ -183,8 +190,11 @@ def _write(job: Job, table: Any, columns: list[Column], types: list[Any]) -> lis
 
 
 def _log_tables(needs: Needs) -> list[str]:
-    """The log's tables that the statement may read. Which of their names an actor type takes is
-    known only after the replay."""
+    """Return the names of the log's tables that the statement may read.
+
+    If an actor type is called `events`, the log's table becomes `_events`. That is known only after
+    the replay, so either spelling counts here.
+    """
     read = None if needs.tables is None else {name.lstrip("_") for name in needs.tables}
     return [name for name in LOG_TABLES if read is None or name in read]
 
@@ -209,35 +219,45 @@ class Loader:
     """
 
     def find_position(self) -> None:
-        """Find the position to read at. On a running replica, only committed entries count."""
+        """Set `index` and `ordinal` to the position that --at asks for, or to the end of the log.
+
+        The log of a running replica may end with entries that are not committed yet. If --at names
+        one of them, that is an error. A time, or the default, falls back to the last committed one.
+        """
+        # `progress` is None unless the replica is running.
         history, at, progress = self.history, self.job.at, self.job.progress
-        # --at names an entry, and not a time. `progress` is None unless the replica is running.
-        is_named = at is not None and POSITION.fullmatch(at) is not None
-        wanted = position_at(history, at)[0]
+        names_entry = at is not None and POSITION.fullmatch(at) is not None  # and not a time
+        wanted_index, _ = position_at(history, at)
         committed = None
         if progress is not None:
-            awaited = min(wanted, history.last) if is_named else progress.committed
+            awaited = min(wanted_index, history.last) if names_entry else progress.committed
             committed = await_committed(history, awaited)
+        # The log may have grown during the wait.
         self.index, self.ordinal = position_at(history, at)
         if history.end is not None and (self.index, self.ordinal) == (history.end + 1, None):
             # A state that was kept from before a release also has the release's entry, just after
             # its end.
             history.end += 1
         check_index(history, self.index)
-        # There is nothing to check on a stopped replica, or if --at is known to be in the committed
-        # part. For a time, that takes a committed entry after it.
-        if committed is None or (at is not None and self.index < committed + is_named):
+        if committed is None:
             return
-        if is_named:
+        if at is not None:
+            # A time is known to lie in the committed part only if a committed entry follows it.
+            is_committed = self.index <= committed if names_entry else self.index < committed
+            if is_committed:
+                return
+        if names_entry:
             raise OperatorError(f"Entry {self.index} is not committed yet, only {committed} is.")
         self.index = min(self.index, committed)
         self._check_freshness(committed)
 
     def _check_freshness(self, committed: int) -> None:
+        """Add a flaw if this replica may lack entries that its cluster has committed."""
         progress = self.job.progress
         assert progress is not None
         is_behind = committed < progress.committed
-        if reason := "it is not keeping up with its leader" if is_behind else progress.doubt:
+        reason = "it is not keeping up with its leader" if is_behind else progress.doubt
+        if reason:
             self.flaws.append(
                 f"This replica may lack acknowledged commands, since {reason}. Use the leader's "
                 f"directory, or --at {committed}."
@@ -250,11 +270,14 @@ class Loader:
             raise OperatorError("\n".join([*dict.fromkeys(self.flaws), consent]))
 
     def tables(self, converter: Converter) -> dict[str, Any]:
-        """All tables, by name."""
+        """Return all tables by name: those of the actors, of the log, and of stored objects."""
         builds, needs = builds_of(self.history, self.job.app), self.needs
         filled = {name: LogTable(LOG_TABLES[name], needs) for name in _log_tables(needs)}
-        machine = None if needs.tables == frozenset() else self._replay(builds, filled)
+        reads_no_table = needs.tables == frozenset()
+        machine = None if reads_no_table else self._replay(builds, filled)
         if machine is None:
+            # The columns come from the active build. Without a replay, the last build that the log
+            # names may be one that was refused.
             leave_out_refused(builds, self.history, self.index, self.index)
         app: App = builds.app_of(builds.record_at(self.index)) if machine is None else machine.app
         names = converter.names()
@@ -288,20 +311,25 @@ class Loader:
         machine: Replay | None,
         converter: Converter,
         names: Names,
-        others: dict[str, Any],
+        other_tables: dict[str, Any],
     ) -> dict[str, Any]:
         """Return the tables of stored objects, if the statement may need them. They are named last,
         so that a stored class takes no name from any other table.
         """
-        is_listing, read = self.job.statement is None, self.needs.tables
+        is_listing = self.job.statement is None
+        read_names = self.needs.tables
         if is_listing and any(actor.graph_codec.is_always for actor in app.actor_types.values()):
+            # Only the state shows which classes of objects are stored, so the listing replays too.
             machine = self._replay(builds, {})
-        elif machine is None or (read is not None and read <= {*map(str.lower, others)}):
+        elif machine is None:
             return {}
+        elif read_names is not None and read_names <= {*map(str.lower, other_tables)}:
+            return {}  # The statement reads only the other tables.
         return ObjectTables(machine, converter).load(names, is_listing=is_listing)
 
     def with_marked_decimals(self, tables: dict[str, Any], converter: Converter) -> dict[str, Any]:
-        """Return the tables as they would be for a statement that only lists their columns."""
+        """Return the tables as they would be for a statement that only lists their columns. Their
+        Decimals are then not padded, but *marked*: each keeps its own places (stored_places.py)."""
         needs = evolve(converter.needs, computed=frozenset(), if_keys_differ=None)
         listing = Converter(needs, keeps_places=True)
         return tables | {name: load(listing) for name, load in self._padded.items()}
@@ -312,37 +340,54 @@ class Loader:
         """
         history, index, ordinal = self.history, self.index, self.ordinal
         # Snapshots hold whole entries, so a position within an entry needs the state before it.
-        first = self._first() if tables else index + (ordinal is None)
+        # `fold` gives the state before the entry `first`, and the loop below applies the rest.
+        if tables:
+            first = self._first_recorded_index()
+        elif ordinal is None:
+            first = index + 1
+        else:
+            first = index
         machine = fold(history, builds.app, first - 1, load=builds.load)
         recorder, warning = Recorder(machine, tables), None
         with progress("replaying", index - first + 1, "entries") as advance:
             for entry, body in entries_between(history, first, index, ordinal):
                 recorder.before(entry)
-                last = ordinal if entry.index == index else None
-                if last is not None and entry.kind == EntryKind.TIME:
+                last_ordinal = ordinal if entry.index == index else None
+                if last_ordinal is not None and entry.kind == EntryKind.TIME:
+                    # Take the warning now, since the skipped timers are no real difference.
                     warning = machine.warning()
-                    egress = _apply_timers(machine, entry, body, last)
+                    egress = _apply_timers(machine, entry, body, last_ordinal)
                 else:
                     egress = machine.replay(entry, body)
-                recorder.record(entry, body, egress, last)
+                recorder.record(entry, body, egress, last_ordinal)
                 advance(entry.index - first)
         recorder.flush()
-        if warning := machine.warning() if warning is None else warning:
+        if warning is None:
+            warning = machine.warning()
+        if warning:
             # With --app, other code than the log's is replayed, so a difference is expected.
             (self.notes if self.job.app else self.flaws).insert(0, warning)
         return machine
 
-    def _first(self) -> int:
-        """The first entry of `commands` and `events`."""
+    def _first_recorded_index(self) -> int:
+        """Return the index of the first entry of the tables `commands` and `events`, from the job's
+        `since`. Raises OperatorError if older entries are wanted than the log has retained, unless
+        the user accepts that."""
         history, since = self.history, self.job.since
-        first = retained = (history.earliest or 0) + 1
+        retained = (history.earliest or 0) + 1  # The first entry that can still be replayed.
         wanted = 1 if since is None or since == EARLIEST else parse_moment(since)
         if isinstance(wanted, int):
-            first, is_truncated = max(wanted, retained), wanted < retained
+            first = max(wanted, retained)
+            is_truncated = wanted < retained
         else:
-            since_ns, entries = wanted.timestamp() * NS_PER_S, range(retained, self.index + 1)
-            first += bisect_left(entries, since_ns, key=lambda index: time_ns_of(history, index))
-            is_truncated = first == retained > 1
+            since_ns = wanted.timestamp() * NS_PER_S
+            entries = range(retained, self.index + 1)
+            older_count = bisect_left(
+                entries, since_ns, key=lambda index: time_ns_of(history, index)
+            )
+            first = retained + older_count
+            # If no retained entry is older than that time, a removed one may be recent enough too.
+            is_truncated = older_count == 0 and retained > 1
         if is_truncated:
             gap = (
                 f"Commands and events begin at entry {retained}: the log before it is not retained."

@@ -63,24 +63,35 @@ def write_xlsx(table: Any, columns: list[Column], output: IO[bytes]) -> None:
                         f"{column.name} has a value of more than {CELL_CHARACTERS_MAX:,} characters, "
                         f"which no cell holds: {REMEDY}."
                     )
-                _write_cell(sheet, row, at, _value(column, cell) if row else cell)
+                is_header = row == 0
+                _write_cell(sheet, row, at, cell if is_header else _value(column, cell))
 
 
 def _with_long_numbers_as_text(table: Any, columns: list[Column]) -> list[Column]:
-    exact = {at for at, each in enumerate(columns) if each.is_number and each.type not in FLOATS}
-    long = set[int]()
-    for cells in rows_of(table) if exact else ():
-        long.update(at for at in exact if not _fits(Decimal(cells[at] or 0)))
+    """Return the columns, with `is_number` turned off for each column of integers or decimals that
+    has a value which no cell holds exactly."""
+    exact_positions = {
+        at for at, column in enumerate(columns) if column.is_number and column.type not in FLOATS
+    }
+    text_positions = set[int]()
+    if exact_positions:
+        for cells in rows_of(table):
+            text_positions.update(
+                at for at in exact_positions if not _fits(Decimal(cells[at] or 0))
+            )
     return [
-        evolve(each, is_number=False) if at in long else each for at, each in enumerate(columns)
+        evolve(column, is_number=False) if at in text_positions else column
+        for at, column in enumerate(columns)
     ]
 
 
 def _value(column: Column, cell: str) -> object:
+    """Convert a cell's text to the value to write. Infinities and NaN stay text."""
     if column.type in FLOATS:
         return _Double(cell) if math.isfinite(float(cell)) else cell
     if column.is_number:
-        return number if (number := Decimal(cell)).is_finite() else cell
+        number = Decimal(cell)
+        return number if number.is_finite() else cell
     if column.type == "BOOLEAN":
         return cell == "true"
     if column.type == "DATE" and DATE.fullmatch(cell):
@@ -89,6 +100,7 @@ def _value(column: Column, cell: str) -> object:
 
 
 def _fits(number: Decimal) -> bool:
+    """Return whether a cell holds this number exactly. Zeros after the 15th digit do no harm."""
     if abs(number.adjusted()) > EXPONENT_MAX:
         return False
     return not any(number.as_tuple().digits[DIGITS_MAX:])

@@ -99,6 +99,7 @@ class ProgressBar:
     as_json: bool = False
     started_s: float = field(factory=lambda: time.monotonic(), init=False)
     next_s: float = field(init=False)
+    """The earliest time at which the progress is shown again."""
     bar: Bar = field(factory=Bar, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -125,9 +126,8 @@ class ProgressBar:
         if rate >= 1:
             text += f", {format_count(rate)} {self.unit}/s"
         remaining = ""
-        if (
-            self.total and done > 1 and done * 100 >= self.total
-        ):  # Before 1 % is done, the rate mostly reflects startup.
+        # Before 1 % is done, the rate mostly reflects startup.
+        if self.total and done > 1 and done * 100 >= self.total:
             remaining = f", {max(0, self.total - done) / rate:.0f} s left"
         if not sys.stderr.isatty():
             print(f"{self.what}: {text}{remaining}", file=sys.stderr, flush=True)
@@ -138,7 +138,7 @@ class ProgressBar:
 
 
 def format_count(value: float) -> str:
-    """A number with about three digits."""
+    """Format a number with at most four digits, as in 12.35k."""
     for letter, factor in UNITS:
         if value >= factor:
             return f"{value / factor:.4g}{letter}"

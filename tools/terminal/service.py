@@ -71,6 +71,7 @@ class Service:
                     report_progress()
 
         async def main() -> bool:
+            """Run the work, and return whether it was cancelled."""
             async with self.cluster:
                 task, reporter = asyncio.create_task(work()), asyncio.create_task(report_changes())
                 for signum in SIGNALS:
@@ -96,11 +97,11 @@ class Service:
         self._is_stopping = True
 
     def _show(self, level: str, fields: dict[str, Any], at_s: float) -> None:
-        if level == "lost":
-            level, fields = (
-                "warning",
-                {"text": f"{fields['events']} lines were dropped: the output could not keep up."},
-            )
+        if level == "lost":  # BackgroundOutput adds this event after it has dropped others.
+            level = "warning"
+            fields = {
+                "text": f"{fields['events']} lines were dropped: the output could not keep up."
+            }
         if self.as_json:
             line = json.dumps({"time": time_text(at_s), "level": level, **fields})
             self._lines.write_plain(line + "\n")

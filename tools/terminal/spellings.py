@@ -27,27 +27,34 @@ def with_positionals(cli: App, arguments: Sequence[str]) -> list[str]:
     """Return the arguments, with the value of --dir or --connect moved to its position if the
     command takes it by position.
     """
+    # Nothing after `--` is an option.
     end = arguments.index("--") if "--" in arguments else len(arguments)
     used = {token.partition("=")[0] for token in arguments[:end]} & {*DIRECTORY, *ADDRESS}
     if not used:
         return list(arguments)
+    # `chain` has the words that name the command, and the last of `apps` is that command's.
     chain, apps, _ = cli.parse_commands(arguments)
     command = apps[-1].default_command
     if command is None or tuple(arguments[: len(chain)]) != chain:
         return list(arguments)
     parameters = inspect.signature(command).parameters.values()
     positional = [each.name for each in parameters if each.kind is each.POSITIONAL_ONLY]
-    tokens, verbatim = list(arguments[len(chain) : end]), arguments[end:]
+    tokens = list(arguments[len(chain) : end])
+    trailing = arguments[end:]
     for parameter, spellings in POSITIONAL.items():
-        if parameter in positional and (value := _pop_option(tokens, spellings)):
-            # Without ./ in front, such a path would be taken for an option or a subcommand.
-            if value.startswith("-") or value in apps[-1]:
-                value = f"./{value}"
-            if positional[0] == parameter:
-                tokens.insert(0, value)
-            else:  # The parameter is the first or the last in every command.
-                verbatim = [*verbatim, value]
-    return [*chain, *tokens, *verbatim]
+        if parameter not in positional:
+            continue
+        value = _pop_option(tokens, spellings)
+        if not value:
+            continue
+        # Without ./ in front, such a path would be taken for an option or a subcommand.
+        if value.startswith("-") or value in apps[-1]:
+            value = f"./{value}"
+        if positional[0] == parameter:
+            tokens.insert(0, value)
+        else:  # The parameter is the first or the last in every command.
+            trailing = [*trailing, value]
+    return [*chain, *tokens, *trailing]
 
 
 def _pop_option(tokens: list[str], spellings: Sequence[str]) -> str:

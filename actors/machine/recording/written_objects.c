@@ -9,10 +9,16 @@
 /* If more keys of one object are written, it counts as written anywhere. */
 enum { KEYS_MAX = 1024 };
 
+/* The tool's dict, or NULL while no tool has asked. It maps the address of each written object to a list of the keys
+ * that were written, or to None if any part of the object may have changed. */
 PyObject *written_objects;
 
-/* The key to note for a change, borrowed. Ellipsis stands for a new key, which the commit may replace with a copy. NULL: the
- * change has no key, or one that may equal the stored key without being it. */
+/* Return the key to note for a change in the undo log, borrowed:
+ *
+ * - the change's own key, if that is a str, an int, or an existing key that equals only itself
+ * - Ellipsis for any other new key, since the commit may store a copy of that key
+ * - NULL if the change has no key, or has one that may be equal to the stored key without being the same object
+ */
 static PyObject *key_of(const struct change *change)
 {
     PyObject *key = change->key;
@@ -20,9 +26,11 @@ static PyObject *key_of(const struct change *change)
         return key;
     if (change->added)
         return Py_Ellipsis;
-    return Py_TYPE(key)->tp_richcompare == PyBaseObject_Type.tp_richcompare ? key : NULL;
+    int equals_only_itself = Py_TYPE(key)->tp_richcompare == PyBaseObject_Type.tp_richcompare;
+    return equals_only_itself ? key : NULL;
 }
 
+/* Note a write to one key of an object, or to any part of it if `key` is NULL. */
 static int note_write(PyObject *object, PyObject *key)
 {
     PyObject *new_address = PyLong_FromVoidPtr(object), *new_keys = NULL;
@@ -30,12 +38,15 @@ static int note_write(PyObject *object, PyObject *key)
         return 0;
     PyObject *keys = PyDict_GetItem(written_objects, new_address);
     int done;
-    if (!key || keys == Py_None || (keys && Py_SIZE(keys) == KEYS_MAX))
+    int is_written_anywhere = !key || keys == Py_None || (keys && Py_SIZE(keys) == KEYS_MAX);
+    if (is_written_anywhere) {
         done = PyDict_SetItem(written_objects, new_address, Py_None) == 0;
-    else if (keys)
+    } else if (keys) {
         done = PyList_Append(keys, key) == 0;
-    else
-        done = (new_keys = Py_BuildValue("[O]", key)) && PyDict_SetItem(written_objects, new_address, new_keys) == 0;
+    } else {
+        new_keys = Py_BuildValue("[O]", key);
+        done = new_keys && PyDict_SetItem(written_objects, new_address, new_keys) == 0;
+    }
     Py_XDECREF(new_keys);
     Py_DECREF(new_address);
     return done;

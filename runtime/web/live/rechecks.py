@@ -36,8 +36,10 @@ class Recheck:
     head: bytes
     """The run's frame before its number."""
     tail: bytes
+    """The run's frame after its number."""
     answer: bytes
     due_s: float
+    """The earliest time at which the run may be repeated."""
 
 
 @define(eq=False)
@@ -100,6 +102,7 @@ class Rechecks:
             if kind == answer_type:
                 session, number, index, status = ANSWER_HEAD.unpack_from(frame)
                 recheck = in_flight.get(number) if session == self.session and not status else None
+                # `recheck` is None unless this is a successful answer (status 0) to a recheck.
                 is_same = recheck is not None and frame[body_at:] == recheck.answer
                 if is_same and clear_suspicion(in_flight[number].result, index):
                     numbers.append(number)
