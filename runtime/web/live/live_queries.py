@@ -1,11 +1,17 @@
 """Reruns the live queries of all pages, and decides when a page gets its answers. No I/O.
 
+A *page* is one browser's connection. A *live query* is one whose answer the page is sent again
+whenever that answer changes. To learn of changes, the web server *polls* the cluster, and passes
+each *report* of what has changed to `LiveQueries.changed`.
+
 Guarantees: the answers that a page holds after each delivery are all valid at one log index, which
 never goes back. A page gets only the answers that differ from its last ones. live_results.py knows
 which results are outdated, so an idle query costs nothing.
 
 A *watch* is one page's interest in a query. A *run* is one request to the cluster, which may answer
-many watches. It is *tracked* if the cluster also reports what the query has read.
+many watches. It is *tracked* if the cluster also reports what the query has read. A run yields one
+`Result`, which says at which indexes the answer is valid, and for each caller an `Outcome`: the
+answer, or a refusal if the query's guard does not admit that caller.
 
 A page advances in *rounds*. Its outdated queries go to the cluster in one write, so the cluster
 nearly always answers them at one index. They are delivered once the page's other queries are known
@@ -29,6 +35,11 @@ awaits a recheck. `_advance` keeps each page in one of four states:
     held      its pending watches are all current but undelivered, so it waits for the next
               poll (`_held`)
     idle      nothing is pending
+
+A watch is *pending* from the time that it needs a new answer until that answer is delivered.
+
+`LiveQueries` has three parts. "Pages" adds and removes watches, and delivers answers. "Changes"
+makes watches pending when their results are outdated. "Rounds" sends runs, and takes their answers.
 """
 
 import math
@@ -86,6 +97,8 @@ class Request(NamedTuple):
     key: bytes
     body: bytes
     caller: str
+
+    # `request[:-1]` leaves out the caller, and so identifies the queries that may share a run.
 
     @property
     def frame_bytes(self) -> int:
@@ -192,6 +205,7 @@ class Runs:
     frame_bytes_max: int
     costs: LiveCosts
     cost_s: float = field(default=0.0, init=False)
+    """The estimated time that the leader needs for all these runs."""
     all: list[Run] = field(factory=list[Run], init=False)
     _by_query: dict[LiveQuery, Run] = field(factory=dict[LiveQuery, Run], init=False)
     _shared: dict[tuple[int, int, bytes, bytes], Run] = field(factory=dict, init=False)
@@ -214,6 +228,8 @@ class Runs:
         self._by_query[query].watches.setdefault(query, []).append(watch)
 
     def _run_for(self, query: LiveQuery) -> Run:
+        """Return a run for a query: that of another caller's equal query if it has room for one
+        more caller, or else a new one."""
         request = query.request
         if query.is_personal or not self.is_tracked:
             return self._new_run(request)
@@ -250,7 +266,8 @@ class LiveQueries:
     frame_bytes_max: int = 1024
     """The smallest possible limit, until the cluster has reported its own."""
     stamp_of: Callable[[int], int] = lambda message_id: 0
-    """Returns the stamp for a query (`Policy.stamps`)."""
+    """Returns the stamp for a query's message id: a number from the web server's access policy,
+    which is passed on to the cluster as it is (`Policy.stamps`)."""
     results: Results = field(factory=Results, init=False)
     _queries: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
     _pages: dict[Any, Page] = field(factory=dict[Any, Page], init=False)
@@ -272,9 +289,13 @@ class LiveQueries:
     _kept_bytes: int = field(default=0, init=False)
     """The size of all results that watches have, for KEPT_BYTES_MAX."""
     _last_number: int = field(default=0, init=False)
+    """The last request number that was used."""
     _ticked_s: float = field(default=0.0, init=False)
+    """When the results were last checked for expiry."""
     _disagreeing: dict[Result, None] = field(factory=dict[Result, None], init=False)
-    """The suspected results of pages that need a common index, which rechecks may never give."""
+    """The suspected results of pages that have asked for an index at which all their answers are
+    valid (`confirm`). Rechecks run at different indexes and may never agree on one, so `run_due`
+    outdates these results, and their pages get a round."""
     _rechecks_go_first: bool = field(default=False, init=False)
     _rechecks: Rechecks = field(init=False)
 
@@ -366,9 +387,10 @@ class LiveQueries:
         page = self._pages[connection]
         if page.joining or any(watch.delivered is None for watch in page.pending):
             return -1
-        if page.has_news:
+        if page.has_news:  # The page's results are no longer those that it was sent.
             return page.index
-        if (index := self._common_index(page)) is None:
+        index = self._common_index(page)
+        if index is None:
             self._disagreeing.update(dict.fromkeys(page.suspected_results()))
         else:
             page.index = index
@@ -397,7 +419,8 @@ class LiveQueries:
         if page.has_news:
             self._try_delivery(page)
         if page.pending and (suspected := page.suspected_results()):
-            # The suspected results join the next round. This call advances the page.
+            # A delivery needs all results to be valid at one index, so the suspected ones join the
+            # next round. `_outdate` calls this method again, which then finds none.
             self._outdate(suspected)
             return
         self._held.pop(page, None)
@@ -467,7 +490,7 @@ class LiveQueries:
 
     def _outdate(self, results: Iterable[Result]) -> None:
         """Give the pages of these results a round, with all of their suspected results in it."""
-        outdated = [result for result in results if result in self._users]
+        outdated = [result for result in results if result in self._users]  # Others are dropped.
         for result in outdated:
             self.results.outdate(result)
         for result in outdated:  # The list grows during the loop.
@@ -506,15 +529,18 @@ class LiveQueries:
         running_ids = [run.request.message_id for run in self._in_flight.values()]
         running_ids += [recheck.message_id for recheck in rechecks.values()]
         if sum(self._costs.of_each(running_ids)) > BATCH_S_MAX / 2:
-            return
-        # Rounds and rechecks take turns in going first, so that neither starves the other.
+            return  # The leader still has enough to do from earlier batches.
+        # Each call sends one batch, of either rounds or rechecks. They take turns in going first,
+        # so that neither starves the other.
         self._rechecks_go_first = not self._rechecks_go_first
-        if not (self._rechecks_go_first and self._send_rechecks(room, now_s)):
-            if runs := self._start_rounds(room, now_s):
-                self._begin_batch(len(runs), now_s)
-                self.send(b"".join(map(self._start, runs)))
-            else:
-                self._send_rechecks(room, now_s)
+        if self._rechecks_go_first and self._send_rechecks(room, now_s):
+            return
+        runs = self._start_rounds(room, now_s)
+        if runs:
+            self._begin_batch(len(runs), now_s)
+            self.send(b"".join(map(self._start, runs)))
+        else:
+            self._send_rechecks(room, now_s)
 
     def _begin_batch(self, count: int, now_s: float) -> None:
         self._rate.borrow(count, now_s)
@@ -530,7 +556,11 @@ class LiveQueries:
         return bool(due)
 
     def _start_rounds(self, room: float, now_s: float) -> list[Run]:
-        """Fill a batch with the pages that have waited longest."""
+        """Fill a batch with the pages that have waited longest, and return its runs.
+
+        The first page is taken whatever it costs, since a round cannot be split. Further pages are
+        taken until they have added BATCH_S_MAX, and after that only if they need no new run.
+        """
         runs = Runs(self._is_tracking, self.frame_bytes_max, self._costs)
         started: list[Page] = []
         cost_s_max = math.inf
@@ -558,12 +588,13 @@ class LiveQueries:
             return frames.query(
                 id, self.session, number, key, body, version, caller.encode(), stamp
             )
-        _, *others = (query.request.caller for query in run.watches)
+        # The first caller is in `run.request`.
+        _, *other_callers = (query.request.caller for query in run.watches)
         track = TrackQuery(
             *run.request,
             with_details=True,
             with_ranges=True,
-            other_callers=(*others,),
+            other_callers=(*other_callers,),
             stamp=stamp,
         )
         version = message_version(TrackQuery)
@@ -583,11 +614,12 @@ class LiveQueries:
         if recheck := self._rechecks.in_flight.pop(frame.request, None):
             if isinstance(frame, frames.Answer):
                 self._costs.answered([recheck.message_id], frame.request, frame.request, now_s)
+            # The recheck has not confirmed its result, or `take_unchanged` would have taken it.
             if recheck.result.is_suspected:
                 self._outdate([recheck.result])
             return
         run = self._in_flight.pop(frame.request, None)
-        if run is None:
+        if run is None:  # It was sent before a restart.
             return
         watches = [watch for of_caller in run.watches.values() for watch in of_caller]
         if isinstance(frame, frames.Refused):
@@ -608,14 +640,15 @@ class LiveQueries:
         """Make a result from a run's answer, give it to the run's watches, and decide when each may
         run again."""
         tracked = system_reply(TrackQuery, answer) if run.is_tracked else None
-        whole = Outcome(answer.status, answer.message_id, answer.version, answer.body)
-        shared = self.convert(whole if tracked is None else tracked.outcome)
+        # A tracked answer wraps the query's own outcome. Any other answer is that outcome itself.
+        direct = Outcome(answer.status, answer.message_id, answer.version, answer.body)
+        shared = self.convert(direct if tracked is None else tracked.outcome)
         outcomes = _outcomes(run, shared, tracked)
         size_bytes = len(shared.body)
         result = Result(answer.index, Reads.of(tracked), size_bytes)
         reads_time = tracked is not None and tracked.reads_time
-        # Such a result must expire by time, since no change of the state reports that the leader
-        # can write again.
+        # A guard that could not decide yet refuses a caller for the time being. No change of the
+        # state reports when it can decide, so such a result has to expire by time.
         awaits_verdict = any(map(lacks_verdict, outcomes.values()))
         if not run.is_tracked or reads_time or awaits_verdict:
             result.expires_s = now_s
@@ -626,8 +659,9 @@ class LiveQueries:
             query.is_personal = tracked is None or not tracked.is_shared
         # Rechecks are for small, tracked answers that do not expire, and that told no page anything
         # new.
-        may_recheck = result.expires_s is None and len(answer.body) < BYTES_PER_REQUEST
-        may_recheck = may_recheck and tracked is not None and _has_no_news(run, outcomes)
+        is_small = len(answer.body) < BYTES_PER_REQUEST
+        is_lasting = tracked is not None and result.expires_s is None
+        may_recheck = is_small and is_lasting and _has_no_news(run, outcomes)
         for query, outcome in outcomes.items():
             watches = run.watches[query]
             due_s = self._next_run_s(watches[0].page, len(outcome.body), now_s)
@@ -637,8 +671,8 @@ class LiveQueries:
                     watch.due_s = due_s
                     query.newest = watch
         if may_recheck and result in self._users:
-            id, due_s = run.request.message_id, _interval_after(now_s)
-            self._rechecks.allow(result, id, run.frame, answer.body, due_s)
+            due_s = _interval_after(now_s)
+            self._rechecks.allow(result, run.request.message_id, run.frame, answer.body, due_s)
 
     def _has_room(self, run: Run, size_bytes: int) -> bool:
         """Return whether an answer of this size can be kept, once the results that it replaces are

@@ -34,9 +34,12 @@ PREFIX_BYTES_MAX = 64
 Dependency = tuple[str, int]
 """Something that a result depends on, which is one of:
 
-("actor", its hash) for one actor; ("type", id) for any actor of a type; ("near", id) for some
-actors of a type, which matters when a report cannot list them; ("index", number) for some of an
-index's entries, in the same case; or ANYTHING.
+- ("actor", its hash): one actor.
+- ("type", id): all actors of a type, so that a change to any of them matters.
+- ("near", id): some actors of a type. A report has this only if it cannot list the changed actors.
+- ("index", number): some entries of an index. A report has this only if it cannot list the changed
+  entries.
+- ANYTHING: every report has this.
 """
 ANYTHING = ("anything", 0)
 Prefix = tuple[int, bytes]
@@ -69,8 +72,11 @@ class Reads:
         return cls(frozenset(dependencies), tracked.ranges)
 
     def lookup_keys(self) -> frozenset[Dependency | Prefix]:
-        """Return the keys under which reports find it. Every entry of a range begins with what its
-        two bounds have in common."""
+        """Return the keys under which reports find these reads.
+
+        A range is filed under the prefix that its two bounds have in common, since every entry in
+        the range begins with that prefix. A report looks up all prefixes of each changed entry.
+        """
         return self.dependencies | {
             (number, _common_prefix(start, end)) for number, start, end in self.ranges
         }
@@ -112,7 +118,8 @@ class Report:
             return True
         for number, start, end in reads.ranges:
             entries = self.entries.get(number, ())
-            if bisect_left(entries, start) < bisect_left(entries, end):
+            has_change_in_range = bisect_left(entries, start) < bisect_left(entries, end)
+            if has_change_in_range:
                 return True
         return False
 
@@ -200,7 +207,9 @@ class Results:
         """Note that a suspected result is right at this index. Returns False if that comes too late."""
         if not result.is_suspected or index < self.index:
             return False
-        result.index, result.last_index, result.is_suspected = index, None, False
+        result.index = index
+        result.last_index = None
+        result.is_suspected = False
         return True
 
     def _outdate_each(self, results: Iterable[Result]) -> list[Result]:
@@ -224,8 +233,9 @@ class Results:
         entries."""
         concerned = set[Result]().union(*(self._readers.get(key, ()) for key in report.touched))
         prefixes = report.lookup_keys() - report.touched
-        near = {each for key in prefixes for each in self._readers.get(key, ())} - concerned
-        return concerned.union(each for each in near if report.concerns(each.reads))
+        sharing_prefix = {result for key in prefixes for result in self._readers.get(key, ())}
+        candidates = sharing_prefix - concerned
+        return concerned.union(result for result in candidates if report.concerns(result.reads))
 
     def changed(self, index: int, changes: Changes | None) -> list[Result]:
         """Apply the changes up to an index, which are None if they are unknown. Returns the results
@@ -241,10 +251,12 @@ class Results:
             concerned = self._concerned_by(report)
         outdated: list[Result] = []
         for result in concerned:
-            if result.index >= index or result.is_suspected:
+            has_seen_changes = result.index >= index
+            if has_seen_changes or result.is_suspected:
                 continue
             if result.is_rechecked:
-                result.last_index, result.is_suspected = self.valid_through(result), True
+                result.last_index = self.valid_through(result)
+                result.is_suspected = True
                 self.awaiting_recheck[result] = None
             else:
                 outdated.append(result)
