@@ -37,10 +37,13 @@ def serve_replicas() -> None:
     from .commands.parts.dev_replica import dev_replica
     from .replicas.fork_server import Invocation, next_fork
 
+    # In this server, `leftfold run` starts the replica of `leftfold dev`.
     del cli["run"]
     cli.command(dev_replica, name="run")
+    # Do this work once, before any fork, so that no start has to repeat it.
     preload_schedules()
     imported_checksum()
+    # This returns only in a fork. The invocation has that start's arguments and environment.
     invocation = next_fork()
     template.fork_early()  # First, since the invocation's variables may be secrets.
     Invocation.read(invocation).adopt()

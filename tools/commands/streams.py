@@ -86,9 +86,8 @@ def streams(
         report = {"holds": overview["holds"], "sources": msgspec.to_builtins(sources)}
         print(json_module.dumps(report, indent=2))
         return 0
-    print(
-        "\n".join(overview_lines(overview | {"effects": 0})) or "There are no holds and no sources."
-    )
+    lines = overview_lines(overview | {"effects": 0})  # Effects are not this command's concern.
+    print("\n".join(lines) or "There are no holds and no sources.")
     for name, source in sources.items():
         if len(source.dead_letters) > 1:
             print(f"dead letters from {name!r}:")
@@ -107,7 +106,7 @@ def _release(client: SystemClient, name: str, *, drop_posts: bool) -> None:
     if not is_hold_of_posts(name):
         client.ask(NO_KEY, ReleaseHold(name))
         return
-    count, checked = _count_posts(client, name, hold.position, overview.held_bytes[name])
+    count, counted_up_to = _count_posts(client, name, hold.position, overview.held_bytes[name])
     loss = f"{counted(count, 'unsent post')} after {position_text(hold.position)}"
     # The cluster keeps nothing up to `floor`, so any posts between the hold and there are
     # uncounted.
@@ -119,8 +118,9 @@ def _release(client: SystemClient, name: str, *, drop_posts: bool) -> None:
             f"The hold {name!r} has {loss}. Released posts are neither delivered nor returned. "
             "Export them first; a new stream uses this same hold. To lose them, add --drop-posts."
         )
-    # Without --drop-posts, the release names the position up to which no posts were found.
-    client.ask(NO_KEY, ReleaseHold(name, None if drop_posts else checked))
+    # Without --drop-posts, the request names the position up to which no posts were found. The
+    # cluster then keeps the hold if a post has arrived since.
+    client.ask(NO_KEY, ReleaseHold(name, None if drop_posts else counted_up_to))
     if count or has_gap:
         print(f"leftfold: Gave up {loss}.", file=sys.stderr)
 

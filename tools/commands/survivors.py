@@ -104,15 +104,18 @@ def _ask(address: str) -> Survivor:
 
 def _show(found: list[Survivor], best: Survivor, unreadable: dict[str, str]) -> None:
     print(f"replica{'term':>8}{'last entry':>14}  where")
-    for each in found:
-        print(f"{each.replica:>7}{each.last_term:>8}{each.last:>14}  {each.location}")
+    for survivor in found:
+        print(
+            f"{survivor.replica:>7}{survivor.last_term:>8}{survivor.last:>14}  {survivor.location}"
+        )
     for location, reason in unreadable.items():
         print(f"{location} was not compared, and may have a better log: {reason}")
-    if leader := next((each.leader for each in found if each.leader), None):
+    if leader := next((survivor.leader for survivor in found if survivor.leader), None):
         print(
             f"Replica {leader} still leads: check with `leftfold members` that the quorum is lost."
         )
-    where = best.location if best.leader is None else f"the data directory at {best.location}"
+    is_path = best.leader is None  # Otherwise the location is the address of a running replica.
+    where = best.location if is_path else f"the data directory at {best.location}"
     print(
         f"Use {where} (replica {best.replica}). Commands after entry {best.last}, if any, are lost."
     )

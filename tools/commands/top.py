@@ -82,25 +82,28 @@ def top(
         )
     console = PlainConsole()
     live = Live(console=console, screen=True, auto_refresh=False, vertical_overflow="crop")
-    window, chosen, build = Window(before, before), "", active_build(directory)
-    next_s = time.monotonic() + interval
+    window = Window(before, before)  # The two readings whose difference is shown.
+    chosen = ""  # The hotkey that was pressed last.
+    build = active_build(directory)
+    next_reading_s = time.monotonic() + interval
     next_poll_s = time.monotonic() + BUILD_POLL_S
-    with _keys() as keys, live:
+    with _keys() as keyboard, live:
         while True:
             live.update(render(console, window, chosen, build), refresh=True)
-            while pressed := _pressed(keys, next_s - time.monotonic()):
+            while pressed := _pressed(keyboard, next_reading_s - time.monotonic()):
                 if any(key in QUIT for key in pressed):
                     return
                 if hotkeys := [key for key in pressed.decode(errors="replace") if key in TABLES]:
                     chosen = hotkeys[-1]
                     live.update(render(console, window, chosen, build), refresh=True)
-            next_s = time.monotonic() + interval
+            next_reading_s = time.monotonic() + interval
             after = take_reading(directory)
             # A dead replica has no window, so its totals since startup are shown.
             window = Window(before, after) if after.alive else Window(after, after)
             before = after
             if time.monotonic() >= next_poll_s:
-                build, next_poll_s = active_build(directory), time.monotonic() + BUILD_POLL_S
+                build = active_build(directory)
+                next_poll_s = time.monotonic() + BUILD_POLL_S
 
 
 def active_build(directory: Path) -> str:
@@ -152,8 +155,8 @@ def _table(console: Console, window: Window, key: str, rows: int) -> Table:
     }
     table = builders[key](True)
     unlimited = console.options.update(max_width=1_000)
-    is_wide = console.measure(table, options=unlimited).maximum <= console.width
-    return table if is_wide else builders[key](False)
+    wide_form_fits = console.measure(table, options=unlimited).maximum <= console.width
+    return table if wide_form_fits else builders[key](False)
 
 
 @contextlib.contextmanager
@@ -168,8 +171,8 @@ def _keys() -> Generator[int]:
         termios.tcsetattr(descriptor, termios.TCSADRAIN, before)
 
 
-def _pressed(keys: int, seconds: float) -> bytes:
+def _pressed(keyboard: int, seconds: float) -> bytes:
     """Wait up to `seconds` for a key. A closed terminal counts as pressing q."""
-    if select.select([keys], [], [], max(0.0, seconds))[0]:
-        return os.read(keys, 64) or QUIT[:1]
+    if select.select([keyboard], [], [], max(0.0, seconds))[0]:
+        return os.read(keyboard, 64) or QUIT[:1]
     return b""

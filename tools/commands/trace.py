@@ -80,6 +80,7 @@ def trace(
     if session is None:
         _show_recent(directory, trails, as_json=json)
         return 0
+    # Without a request's number, the argument `session` holds a position instead.
     if request is None and not POSITION.fullmatch(session):
         raise OperatorError(
             "Give the number of the request after the session, or a position such as 1042.3."
@@ -89,7 +90,7 @@ def trace(
             f"{session!r} is not a session: give its id of 32 hex digits, as `leftfold log` shows "
             "it."
         )
-    leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0), default=None)
+    leader = max(trails, key=_last_sequenced_ns, default=None)
     replica = directories[0] if leader is None else leader.directory
     if request is None:
         history = open_history(replica, parse_position(session)[0])
@@ -114,7 +115,12 @@ def trace(
             "The reply is unknown: replaying the command needs the app, which --app can name, and "
             "the state before it. `leftfold log` shows the command alone."
         )
+    # A difference is an error only if the log's own builds have replayed the command.
     return EXIT_OPERATOR if report["difference"] and app is None else 0
+
+
+def _last_sequenced_ns(trail: Trails) -> int:
+    return max(trail.sequenced_ns, default=0)
 
 
 def _log_with(replica: Path, session: bytes, request: int) -> History:
@@ -122,6 +128,7 @@ def _log_with(replica: Path, session: bytes, request: int) -> History:
     history that is kept."""
     history = open_history(replica)
     entry, _, _ = next(find_copies(history, session, request), (None, None, None))
+    # A replay needs the state before the command. `earliest` is the first state that is available.
     if entry is not None and entry.index > (history.earliest or 0):
         return history
     return open_history(replica, BEGINNING)
@@ -174,7 +181,7 @@ def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> Non
             stdout_console().print(title, waterfall(hops), "")
     # The slowest entry has often only waited for something else, such as a query or an older entry.
     # The trails record neither, so the slow log is shown too.
-    leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0)).directory
+    leader = max(trails, key=_last_sequenced_ns).directory
     status = read_status(leader)
     if as_json:
         _print_json(report | {"slow": status.get("slow", [])})
@@ -192,7 +199,12 @@ def _print_json(report: dict[str, Any]) -> None:
 def describe_command(
     history: History, session: bytes, request: int, name: str | None
 ) -> dict[str, Any]:
-    """Everything known about a command. Raises OperatorError if the log does not hold it."""
+    """Return everything known about a command. Raises OperatorError if the log does not hold it.
+
+    `name` is the app of --app, or None for the log's own builds. The log holds no replies, so a
+    worker process replays the command. "difference" says where that replay departs from what
+    clients received, if it does.
+    """
     occurrences = list(find_copies(history, session, request))
     if not occurrences:
         raise OperatorError(
@@ -210,10 +222,11 @@ def describe_command(
     can_replay = history.earliest is not None and entry.index > history.earliest
     if decoders is not None and app is not None and can_replay:
         decoders.warn_if_not_local(decoders.record_at(entry.index))
-        side = Side("The log", history, name or history.identity.app, Path.cwd(), name is None)
+        app_name = name or history.identity.app
+        side = Side("The log", history, app_name, Path.cwd(), is_from_log=name is None)
         applied, difference = side.checked_commands(entry.index)
-        reply = applied[ordinal]["outputs"][-1]
-        reply = {name: value for name, value in (reply or {}).items() if name != "raw"}
+        reply = applied[ordinal]["outputs"][-1]  # The command's events come before its reply.
+        reply = {key: value for key, value in (reply or {}).items() if key != "raw"}
     return {
         "session": session.hex(),
         "request": request,
@@ -230,15 +243,17 @@ def describe_command(
 def find_copies(
     history: History, session: bytes, request: int
 ) -> Iterator[tuple[EntryHeader, memoryview, int]]:
-    """Yield (entry, body, ordinal) for each copy of the command. Only the first was applied."""
+    """Yield (entry, body, ordinal) for each copy of the command. There are several copies if the
+    client has sent the command again, and only the first was applied."""
     for entry, body in history.entries(history.first, history.last):
         # Most entries hold nothing of this session and need not be decoded.
         if entry.kind != EntryKind.COMMANDS or session not in bytes(body):
             continue
         for ordinal, (kind, _, slot) in enumerate(slots_of(body)):
-            # The fields 3 and 4 are the session and the request's number.
-            fields = COMMAND.unpack_from(slot) if kind == SlotType.COMMAND else None
-            if fields is not None and fields[3] == session and fields[4] == request:
+            if kind != SlotType.COMMAND:
+                continue
+            its_session, its_request = COMMAND.unpack_from(slot)[3:5]
+            if its_session == session and its_request == request:
                 yield entry, body, ordinal
 
 
@@ -257,7 +272,8 @@ def timings(directory: Path, index: int) -> dict[str, int]:
 
 
 def _batch_of(history: History, index: int) -> dict[str, int] | None:
-    """The batch in which the entry was synced; of several, the last, which replaced the others."""
+    """Return the batch in which the entry was written to disk. If a new leader has overwritten the
+    entry, several batches have its index, and the last one counts."""
     batch = None
     for first, last, body_bytes in history.records():
         if first and first <= index <= last:

@@ -7,6 +7,8 @@ The file has, in this order: the declarations that all apps share, an interface 
 for each actor and for each rejection, the union `PendingCall`, the classes that fields refer to,
 and the interface `Leftfold`, through which a page reaches the actors.
 
+Nearly every step distinguishes what a page sends (`sent`) from what it receives.
+
 In the schema, a message with a "kind" is a command or a query, which pages send. A "boxed" message
 only wraps a plain reply, and gets no interface. The "keyless" actor stands for the app's functions,
 whose members go directly into `Leftfold`. A class may be declared twice, as `X` and `XToSend`,
@@ -100,22 +102,13 @@ class Declarations:
 
     def text(self) -> str:
         """The whole file."""
-        messages = self.schema["messages"]
         app = json.dumps(self.schema["app"])
         parts = [f"// What browsers may send to App {app} and see of it, {SIGNATURE}\n"]
-        parts.append(
-            COMMON.read_text("utf-8").partition("\n\n")[2].partition(APP_PART)[0].rstrip() + "\n"
-        )
-        for id, message in messages.items():
-            if message.get("boxed"):
-                continue
-            name = message["name"]
-            if "kind" in message and not name[0].isupper():  # A method may be called `delete`.
-                name = message["actor"] + name.title().replace("_", "")
-            parts.append(
-                self._interface(("message", id), name, message["fields"], "kind" in message)
-            )
-        actors: list[str] = []
+        _, _, after_first_paragraph = COMMON.read_text("utf-8").partition("\n\n")
+        shared, _, _ = after_first_paragraph.partition(APP_PART)
+        parts.append(shared.rstrip() + "\n")
+        parts += self._message_interfaces()
+        actors: list[str] = []  # The members of the interface `Leftfold`.
         for name, actor in self.schema["actors"].items():
             key = self._type(actor["key"], sent=True)
             type_name = self._name(("actor", name), name)
@@ -124,19 +117,40 @@ class Declarations:
                 actors += (*self._calls(name), *events)
                 continue
             parts.append(_block(type_name, [*self._calls(name), *events]))
-            by_key = f"{{ (key: {key}): {type_name}; {' '.join(events)} }}"
-            # The script takes only a name that begins with A to Z for an actor.
+            actor_by_key = f"{{ (key: {key}): {type_name}; {' '.join(events)} }}"
+            # The script offers an actor as a property only if its name begins with A to Z. Pages
+            # reach any other one through `actor(name)`.
             is_property = re.match("[A-Z]", name)
             member = name if is_property else f"actor(name: {json.dumps(name)})"
-            actors.append(f"{member}: {by_key};")
+            actors.append(f"{member}: {actor_by_key};")
         rejections: list[str] = []
         for name, fields in self.schema.get("rejections", {}).items():
-            parts.append(self._interface(("rejection", name), name, fields, False))
+            parts.append(self._interface(("rejection", name), name, fields, sent=False))
             rejections.append(
                 f"{{ name: {json.dumps(name)}; fields: {self._names['rejection', name]} }}"
             )
         parts.append(f"export type Rejection = {' | '.join(rejections) or 'never'};\n")
         parts.append(self._pending_calls())
+        parts += self._class_interfaces()
+        parts.append(BIGINT_LINE.format(str(self.bigint).lower()))
+        parts.append(_block("Leftfold extends Connection", actors))
+        return "\n".join(parts)
+
+    def _message_interfaces(self) -> Iterator[str]:
+        """Yield an interface for each message that is not boxed."""
+        for id, message in self.schema["messages"].items():
+            if message.get("boxed"):
+                continue
+            name = message["name"]
+            sent = "kind" in message
+            if sent and not name[0].isupper():
+                # A method's name, such as `delete`, may be no valid name for a type. So the method
+                # `add_item` of `Cart` gets the interface `CartAddItem`.
+                name = message["actor"] + name.title().replace("_", "")
+            yield self._interface(("message", id), name, message["fields"], sent)
+
+    def _class_interfaces(self) -> Iterator[str]:
+        """Yield an interface for each class that the declarations so far refer to."""
         done: set[tuple[str, bool]] = set()
         # Declaring a class may add the classes of its own fields to the list.
         while self._undeclared:
@@ -145,12 +159,7 @@ class Declarations:
                 done.add(pending)
                 name, sent = pending
                 kind = "sent" if sent else "class"
-                parts.append(
-                    self._interface((kind, name), name, self.schema["classes"][name], sent)
-                )
-        parts.append(BIGINT_LINE.format(str(self.bigint).lower()))
-        parts.append(_block("Leftfold extends Connection", actors))
-        return "\n".join(parts)
+                yield self._interface((kind, name), name, self.schema["classes"][name], sent)
 
     def _pending_calls(self) -> str:
         """Declare `PendingCall`, the union of all commands. Each command's type lists the other
@@ -172,37 +181,45 @@ class Declarations:
             f"/** A call of `ask`. */\nexport type PendingCall ={''.join(calls) or ' never'};\n"
         )
 
-    def _name(self, of: tuple[str, str], preferred: str) -> str:
-        """Return the TypeScript name of the declaration `of`. The first call chooses it:
-        `preferred`, with underscores added until it is unique."""
-        unique = self._names.get(of)
+    def _name(self, declaration: tuple[str, str], preferred: str) -> str:
+        """Return the TypeScript name of a declaration, which is a key of `_names`. The first call
+        chooses the name: `preferred`, with underscores added until it is unique."""
+        unique = self._names.get(declaration)
         if unique is None:
             unique = re.sub(r"\W", "_", preferred)
             taken = {*RESERVED, *self._names.values()}
             while unique in taken:
                 unique += "_"
-            self._names[of] = unique
+            self._names[declaration] = unique
         return unique
 
-    def _interface(self, of: tuple[str, str], name: str, fields: list[Any], sent: bool) -> str:
+    def _interface(
+        self, declaration: tuple[str, str], name: str, fields: list[Any], sent: bool
+    ) -> str:
         """Declare an interface. Each of `fields` is a name, a type, and whether the field has a
         default."""
         lines = [
             f"{field_name}{'?' if sent and optional else ''}: {self._type(type_, sent=sent)};"
             for field_name, type_, optional in fields
         ]
-        return _block(self._name(of, name), lines)
+        return _block(self._name(declaration, name), lines)
 
     def _reply(self, id: int) -> str:
+        """Return the TypeScript type of the reply with this message id."""
         message = self.schema["messages"].get(str(id))
         if message is None:
             return "null"
         if message.get("boxed"):
-            return self._type(message["fields"][0][1], sent=False)
+            value_type = message["fields"][0][1]  # The type of the box's only field.
+            return self._type(value_type, sent=False)
         return self._name(("message", str(id)), message["name"])
 
     def _calls(self, actor: str) -> Iterator[str]:
-        """Yield the members of an actor's interface through which pages call it."""
+        """Yield the members of an actor's interface through which pages call it.
+
+        Each command and each query adds an overload to the script's methods, such as `ask`. Members
+        whose names begin with ~ only carry types, for other declarations to read.
+        """
         commands: list[str] = []
         queries: list[str] = []
         for id, message in self.schema["messages"].items():
@@ -210,7 +227,8 @@ class Declarations:
                 continue
             reply = " | ".join(map(self._reply, message["replies"]))
             name, fields_type = json.dumps(message["name"]), self._names["message", id]
-            optional_mark = "" if any(not optional for _, _, optional in message["fields"]) else "?"
+            # A page may leave out the argument `fields` if every field has a default.
+            optional_mark = "?" if all(optional for _, _, optional in message["fields"]) else ""
             if message["kind"] == "command":
                 yield f"ask(command: {name}, fields{optional_mark}: {fields_type}, options?: AskOptions): Promise<{reply}>;"
                 yield f"onLeave(command: {name}, fields{optional_mark}: {fields_type}): Promise<() => Promise<void>>;"
@@ -219,13 +237,14 @@ class Declarations:
                 yield f"query(query: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
                 draw = f"(answer: {reply} | null, at: string) => void"
                 yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
-                if reply.startswith("Array<") and any(f[0] == "limit" for f in message["fields"]):
+                has_limit = any(field_name == "limit" for field_name, _, _ in message["fields"])
+                if reply.startswith("Array<") and has_limit:
                     draw = f"(items: {reply} | null, page: Pagination) => void"
                     yield f'paginate(query: {name}, fields: Omit<{fields_type}, "limit">, draw: {draw}, options?: PaginateOptions<Extract<{reply}, unknown[]>[number], {fields_type}>): () => void;'
                 queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
-        fields = f"{{ {'; '.join(commands)} }}"
-        yield f"presence: Presence<{fields}>;"
-        yield f'readonly "~commands"?: {fields};'
+        commands_type = f"{{ {'; '.join(commands)} }}"
+        yield f"presence: Presence<{commands_type}>;"
+        yield f'readonly "~commands"?: {commands_type};'
         yield f'readonly "~queries"?: {{ {"; ".join(queries)} }};'  # For the hooks of react.d.ts.
 
     def _events(self, actor: str, key: str) -> Iterator[str]:
@@ -236,8 +255,10 @@ class Declarations:
                 name = json.dumps(message["name"])
                 take = f"(event: {self._names['message', id]}, at: string, key: {self._type(key, sent=False)}) => void"
                 yield f"on(event: {name}, take: {take}, options?: EventOptions): () => void;"
-                kinds = f"event: {self._names['message', id]}; key: {self._type(key, sent=False)}"
-                events.append(f"{name}: {{ {kinds} }}")
+                event_and_key = (
+                    f"event: {self._names['message', id]}; key: {self._type(key, sent=False)}"
+                )
+                events.append(f"{name}: {{ {event_and_key} }}")
         yield f'readonly "~events"?: {{ {"; ".join(events)} }};'
 
     def _alternatives(self, union: list[Any], *, sent: bool) -> Iterator[str]:
@@ -253,7 +274,7 @@ class Declarations:
     def _type(self, type_: Any, *, sent: bool) -> str:
         """Translate a type of the schema, which is a name or a list of a kind and its parameters.
         `sent` says that pages send the value, for which more forms are accepted."""
-        kind, *of = cast(list[Any], type_) if isinstance(type_, list) else [type_]
+        kind, *parameters = cast(list[Any], type_) if isinstance(type_, list) else [type_]
         match kind:
             case "int" if self.bigint:
                 return "number | bigint" if sent else "bigint"
@@ -262,37 +283,42 @@ class Declarations:
             case "any":
                 return "unknown"
             case "list" | "sequence":
-                return f"Array<{self._type(of[0], sent=sent)}>"
+                return f"Array<{self._type(parameters[0], sent=sent)}>"
             case "set" | "frozenset":
-                member = self._type(of[0], sent=sent)
+                member = self._type(parameters[0], sent=sent)
                 return f"Set<{member}> | Array<{member}>" if sent else f"Set<{member}>"
             case "datetime" if sent:
                 return "string | Date"
             case "tuple":
-                return f"[{', '.join(self._type(item, sent=sent) for item in of)}]"
+                return f"[{', '.join(self._type(item, sent=sent) for item in parameters)}]"
             case "dict":
-                name, value = (self._type(item, sent=sent) for item in of)
-                record = f" | Record<string, {value}>" if sent and of[0] in ("str", "any") else ""
-                return f"Map<{name}, {value}>{record}"
+                key, value = (self._type(item, sent=sent) for item in parameters)
+                record = (
+                    f" | Record<string, {value}>"
+                    if sent and parameters[0] in ("str", "any")
+                    else ""
+                )
+                return f"Map<{key}, {value}>{record}"
             case "union":
-                return " | ".join(self._alternatives(of, sent=sent))
+                return " | ".join(self._alternatives(parameters, sent=sent))
             case "literal":
-                return " | ".join(map(_constant, of))
-            case "enum" if of[0] in self.schema.get("flags", ()):
-                members = self.schema["enums"][of[0]].values()
+                return " | ".join(map(_constant, parameters))
+            case "enum" if parameters[0] in self.schema.get("flags", ()):
+                members = self.schema["enums"][parameters[0]].values()
                 is_large = any(isinstance(member, dict) for member in members)
                 return "number | bigint" if is_large else "number"
             case "enum":
-                return " | ".join(map(_constant, self.schema["enums"][of[0]].values()))
+                return " | ".join(map(_constant, self.schema["enums"][parameters[0]].values()))
             case "class":
-                self._undeclared.append((of[0], sent))
-                type_name = f"{of[0]}ToSend" if sent else of[0]
-                return self._name(("sent" if sent else "class", of[0]), type_name)
+                self._undeclared.append((parameters[0], sent))
+                type_name = f"{parameters[0]}ToSend" if sent else parameters[0]
+                return self._name(("sent" if sent else "class", parameters[0]), type_name)
             case _:
                 return PLAIN.get(kind, "string")
 
 
 def _constant(value: Any) -> str:
+    """Write a value as a literal type. The schema has a large integer as {"bigint": ...}."""
     return f"{value['bigint']}n" if isinstance(value, dict) else json.dumps(value)
 
 

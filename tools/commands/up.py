@@ -4,6 +4,10 @@ The view reads the replicas' memory-mapped counters, which costs them nothing. A
 restarted after a few seconds, so `leftfold kill N` can be repeated at will. Ctrl-C finishes the
 accepted commands and stops all replicas. The data is kept, and the next `up` in the same directory
 resumes from it.
+
+`up` creates or loads the cluster's `Layout`, which has the replicas' directories and addresses. It
+also starts the *sidecars*: the web server and the FIX acceptor, if the project has them.
+`ClusterRunner` then starts the replicas, and turns the events that they print into messages.
 """
 
 import contextlib
@@ -145,7 +149,8 @@ def up(
     with (directory / "output.txt").open("ab") as errors, sigterm_as_interrupt():
         members = Members(layout, arguments, errors, resp)
         runner = ClusterRunner(members, restart_s, as_json=json)
-        addresses, report = ",".join(map(address_text, layout.addresses)), runner.on_sidecar_event
+        addresses = ",".join(map(address_text, layout.addresses))
+        report = runner.on_sidecar_event
         with contextlib.ExitStack() as sidecars:
             if web is not None or has_web_section():
                 web_server = web_sidecar(app, addresses, web, report)
@@ -163,6 +168,7 @@ class ClusterRunner:
     """The replicas of a cluster while `up` runs, and the messages shown below them."""
 
     members: Members
+    """The replicas' processes."""
     restart_s: float
     as_json: bool
     output: BackgroundOutput = field(init=False)
@@ -213,23 +219,24 @@ class ClusterRunner:
 
     def _watch(self, live: Live | None) -> None:
         """Show the replicas' events and restart killed ones, until all have failed."""
-        due_s = 0.0
+        next_draw_s = 0.0
         while len(self.failed) < len(self.members.members):
             for id, event in self.members.wait(REFRESH_S):
                 self._report(id, event)
             now_s = time.monotonic()
-            for id, since_s in [*self.exited_s.items()]:
-                if now_s - since_s >= self.restart_s:
+            for id, exited_s in [*self.exited_s.items()]:
+                if now_s - exited_s >= self.restart_s:
                     del self.exited_s[id]
                     self._announce(id, "is restarting")
                     self.members.start(id)
-            if now_s >= due_s:
-                due_s = now_s + (REFRESH_S if live is not None else 1.0)
+            if now_s >= next_draw_s:
+                next_draw_s = now_s + (REFRESH_S if live is not None else 1.0)
                 self._draw(live)
                 if self.as_json:
                     self.output.put("state", state(self.members.layout))
 
     def _report(self, id: int, event: dict[str, Any]) -> None:
+        """Announce an event of the replica `id`, and note if that replica has ended."""
         output = self.members.layout.directory / "output.txt"
         match event:
             case {"event": "ended", "code": int(code)}:
@@ -285,7 +292,8 @@ class ClusterRunner:
     def _announce(self, id: int, text: str) -> None:
         """Show a message about the replica `id`, or about the whole cluster if `id` is 0."""
         at_s = time.monotonic() - self.began_s
-        self.lines.append(f"{at_s:8.2f} s  {f'replica {id}  ' if id else ''}{text}")
+        prefix = f"replica {id}  " if id else ""
+        self.lines.append(f"{at_s:8.2f} s  {prefix}{text}")
         if self.as_json or not self.on_terminal:
             self.output.put("said", {"replica": id, "text": text})
 
@@ -360,9 +368,12 @@ def show(layout: Layout, lines: list[str], width: int) -> Group:
         table.add_column(heading)
     for heading in ("term", "committed", "applied", "lag"):
         table.add_column(heading, justify="right")
-    now = state(layout)
-    for replica in now["replicas"]:
-        style = "bold" if replica["role"] == "leader" else "dim" if not replica["alive"] else ""
+    for replica in state(layout)["replicas"]:
+        style = ""
+        if replica["role"] == "leader":
+            style = "bold"
+        elif not replica["alive"]:
+            style = "dim"
         numbers = (replica["term"], replica["commit"], replica["applied"], replica["lag"])
         table.add_row(
             str(replica["id"]),

@@ -5,8 +5,7 @@ New code takes effect automatically once all voters have been restarted with it
 activates it again. Before a rollout, it checks the new code, Python and libraries against the log.
 
 Before a switch, the replicas *prepare* their state: they convert it for the new build while they go
-on serving clients. In this file, `members` is the leader's whole reply about the cluster and its
-builds, and "rules" in it is the cluster version.
+on serving clients.
 
 A *voter* is a replica with a vote, and it *offers* the build that it was started with. The command
 has three routes:
@@ -14,6 +13,14 @@ has three routes:
 - --check reads a replica's files, and contacts no replica (`_check`).
 - --back and --now change the active build (`_switch`), and then print the state of the builds.
 - Otherwise it only prints that state, after waiting for a build if --wait is given.
+
+Most functions take a `view`, which is the leader's reply about the cluster. Its main keys are:
+
+    members          the replicas, each with the build that it offers and its preparation
+    build, rules     the active build, and its cluster version
+    is_switching     whether the leader has yet to apply an entry that may change the build
+    refused_build    a build that was refused or aborted
+    withdrawn_build  a build that was rolled back
 """
 
 import json as json_module
@@ -61,6 +68,7 @@ STAGES = {
     "stopped": "has stopped preparing, since the new code hung or crashed",
     "no_memory": "has no memory to prepare its state, and will pause at the switch",
 }
+"""What is printed about a replica, for each stage of its preparation."""
 
 
 def upgrade(
@@ -136,7 +144,7 @@ def upgrade(
     json
         Print one JSON object.
     """
-    if back + now + (check is not None) > 1:
+    if [back, now, check is not None].count(True) > 1:
         raise OperatorError("Give one of --back, --now and --check.")
     if wait is not None and (back or now or check is not None):
         raise OperatorError("--wait only watches: run it apart from --back, --now and --check.")
@@ -164,16 +172,16 @@ def upgrade(
     cluster = find_cluster(directory, address)
     failure = "" if wait is None else wait_for_build(cluster, build_named(wait), timeout)
     addresses = cluster.addresses(changes=back or now)
-    leader, members = find_leader(addresses)
-    is_offered = set(_offers(members).values()) == {members["build"]}
-    if back or (now and not is_offered):
+    leader, view = find_leader(addresses)
+    has_nothing_to_activate = _all_offer_active_build(view)
+    if back or (now and not has_nothing_to_activate):
         operation = "back" if back else "now"
-        leader, members = _switch(
-            addresses, leader, members, operation, drop_values, drop_actors, undo_migrations
+        leader, view = _switch(
+            addresses, leader, view, operation, drop_values, drop_actors, undo_migrations
         )
     status = ask(leader, CONTROL_STATUS)
-    report = _report(members)
-    report["need_earlier_build"] = _need_earlier_build(leader, members)
+    report = _report(view)
+    report["need_earlier_build"] = _need_earlier_build(leader, view)
     report["refusal"] = status.get("build_refusal") or None
     report["dropped"] = status.get("build_dropped") or None
     if back or now:
@@ -182,8 +190,10 @@ def upgrade(
         report["is_active"] = not failure
     if json:
         print(json_module.dumps(report))
+    elif _is_refusal_settled(view):
+        _print(report | {"refusal": None})
     else:
-        _print(report | {"refusal": None} if _is_refusal_settled(members) else report)
+        _print(report)
     if failure:
         raise OperatorError(failure)
     return 0
@@ -241,24 +251,25 @@ def _switch(
     drop_actors: list[str] | None = None,
     undo_migrations: bool = False,
 ) -> tuple[Address, dict[str, Any]]:
-    """Activate another build, and return the leader and its member list afterwards.
+    """Activate another build, and return the leader and its view afterwards.
 
-    `operation` is "back" or "now", and `before` is the member list before the switch. This waits
+    `operation` is "back" or "now", and `before` is the leader's view before the switch. This waits
     for the preparation, asks the leader to switch, and waits until it has applied that entry. If
     the active build is then still the same, the switch was refused, and OperatorError says why.
     """
-    has_consent = drop_values or bool(drop_actors)
-    leader, members = _prepare(addresses, leader, before, operation, has_consent)
+    may_drop_data = drop_values or bool(drop_actors)
+    leader, view = _prepare(addresses, leader, before, operation, may_drop_data)
     # The build has changed during the preparation. That is a success if it is the one that --now
     # was to activate.
-    if _has_other_build(members, before):
-        if operation == "now" and set(_offers(members).values()) == {members["build"]}:
+    if _has_other_build(view, before):
+        if operation == "now" and _all_offer_active_build(view):
             return find_leader(addresses)
         raise OperatorError(
-            f"Build {members['build']} has replaced {before['build']} meanwhile, so this command has "
+            f"Build {view['build']} has replaced {before['build']} meanwhile, so this command has "
             "changed nothing. `leftfold upgrade` shows the builds."
         )
-    if not (reason := members.get("refusal", "")):
+    reason = view.get("refusal", "")
+    if not reason:  # The preparation has found no obstacle, so ask for the switch.
         consent: dict[str, Any] = {"drop_values": drop_values}
         if drop_actors:
             consent["drop_actors"] = drop_actors
@@ -267,18 +278,19 @@ def _switch(
         index = ask(leader, CONTROL_UPGRADE, operation=operation, **consent)["index"]
         with waiting("converting the state, while clients wait"):
             _wait_until_applied(leader, index)
-        _, members = find_leader(addresses)
-    if _code_and_data(members) == _code_and_data(before):
+        _, view = find_leader(addresses)
+    if _code_and_data(view) == _code_and_data(before):
         reason = reason or ask(leader, CONTROL_STATUS).get("build_refusal")
         reason = reason or "the replicas' output says why"
         if error_texts.would_drop_values(reason):
-            given = "".join(f" --drop-actors {name}" for name in drop_actors or ())
-            given += " --undo-migrations" * undo_migrations
+            given_options = "".join(f" --drop-actors {name}" for name in drop_actors or ())
+            if undo_migrations:
+                given_options += " --undo-migrations"
             raise OperatorError(
                 f"Build {before['build']} stays active, since the other one would drop stored "
                 f"values: {error_texts.values_dropped(reason)}. To drop them, save them with "
                 "`leftfold backup`, and run "
-                f"`leftfold upgrade --{operation}{given} --drop-values`."
+                f"`leftfold upgrade --{operation}{given_options} --drop-values`."
             )
         advice = "`leftfold upgrade --check` with its code shows more."
         # The refusal advises edits to the code, but the previous build cannot be edited.
@@ -289,7 +301,7 @@ def _switch(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
             f"{reason.removesuffix('.')}. {advice}"
         )
-    return leader, members
+    return leader, view
 
 
 def _prepare(
@@ -297,56 +309,61 @@ def _prepare(
     leader: Address,
     before: dict[str, Any],
     operation: str,
-    has_consent: bool,
+    may_drop_data: bool,
 ) -> tuple[Address, dict[str, Any]]:
-    """Wait while the replicas prepare their state. Returns the leader and its member list, with a
-    `refusal` if the switch would fail. These requests change nothing, so they are safe to repeat."""
-    members, seen = before, set[tuple[int, int]]()
+    """Wait while the replicas prepare their state. Returns the leader and its view, with a
+    `refusal` if the switch would fail.
+
+    The same request starts the preparation and polls it. It changes no data, so it is safe to
+    repeat. The wait ends when the preparation is over or has stalled, or if the build changes.
+    """
+    view = before
+    seen = set[tuple[int, int]]()  # Each (replica's id, percentage) that has been reported.
     deadline, poll_s = time.monotonic() + STALLED_S, PREPARE_POLL_MIN_S
     with progress("preparing the state, while clients are served", 100, "percent") as advance:
-        while not _has_other_build(members, before) and time.monotonic() < deadline:
+        while not _has_other_build(view, before) and time.monotonic() < deadline:
             try:
-                members = ask(leader, CONTROL_UPGRADE, prepare=operation)
+                view = ask(leader, CONTROL_UPGRADE, prepare=operation)
             except OperatorError:
-                leader, members = find_leader(addresses)
-                if members["term"] == before["term"]:
+                leader, view = find_leader(addresses)
+                if view["term"] == before["term"]:
                     # The leader is the same, so the error was a refusal. The switch will be refused
                     # too, with a reason.
                     break
-            if members.get("is_over"):
+            if view.get("is_over"):  # The leader says that there is nothing more to wait for.
                 break
-            # The preparation foresees a refusal. With consent to drop data, the switch may still
-            # succeed.
-            if members.get("forecast") and not has_consent:
-                return leader, members | {"refusal": members["forecast"]}
-            percents = {each["id"]: each["percent"] for each in _preparing(members)}
+            # A forecast is the reason for a refusal that the preparation foresees. If the operator
+            # lets it drop data, the switch may still succeed.
+            if view.get("forecast") and not may_drop_data:
+                return leader, view | {"refusal": view["forecast"]}
+            percents = {replica["id"]: replica["percent"] for replica in _preparing(view)}
             # A replica has reached a new percentage, so the preparation is not stalled.
             if not seen.issuperset(percents.items()):
                 seen.update(percents.items())
                 deadline = time.monotonic() + STALLED_S
-            advance(percents.get(members["id"], 0))
+            advance(percents.get(view["id"], 0))
             time.sleep(poll_s)
             poll_s = min(2 * poll_s, PREPARE_POLL_MAX_S)
-    return leader, members
+    return leader, view
 
 
-def _has_other_build(members: dict[str, Any], before: dict[str, Any]) -> bool:
+def _has_other_build(view: dict[str, Any], before: dict[str, Any]) -> bool:
     """Tell whether another build has become active since `before`. While a switch is pending, the
     answer is no, since a new leader that is still applying the log may name an earlier build."""
-    return _code_and_data(members) != _code_and_data(before) and not members.get("is_switching")
+    return _code_and_data(view) != _code_and_data(before) and not view.get("is_switching")
 
 
-def _code_and_data(members: dict[str, Any]) -> tuple[str, str]:
+def _code_and_data(view: dict[str, Any]) -> tuple[str, str]:
     """Return the name of the active build, and the name that also covers its data files. The first
     stays the same when only data files change."""
-    return members["build"], members.get("build_data", "")
+    return view["build"], view.get("build_data", "")
 
 
-def _preparing(members: dict[str, Any]) -> list[dict[str, Any]]:
+def _preparing(view: dict[str, Any]) -> list[dict[str, Any]]:
     """Return each replica's progress in preparing its state."""
     return [
         {"id": member["id"], **member["preparation"]}
-        for member in members["members"]
+        for member in view["members"]
         if member.get("preparation")
     ]
 
@@ -364,68 +381,73 @@ def _wait_until_applied(leader: Address, index: int) -> None:
         time.sleep(POLL_S)
 
 
-def _offers(members: dict[str, Any]) -> dict[int, str]:
+def _offers(view: dict[str, Any]) -> dict[int, str]:
     """The build that each voter offers; empty for an unreachable one."""
     kinds = ("voter", "leaving")
-    voters = [member for member in members["members"] if member["kind"] in kinds]
+    voters = [member for member in view["members"] if member["kind"] in kinds]
     return {
         member["id"]: "" if member["offers"] == UNKNOWN else member["offers"] for member in voters
     }
 
 
-def _is_refusal_settled(members: dict[str, Any]) -> bool:
-    """Whether all reachable voters have returned from a refused build to the active one.
+def _all_offer_active_build(view: dict[str, Any]) -> bool:
+    return set(_offers(view).values()) == {view["build"]}
+
+
+def _is_refusal_settled(view: dict[str, Any]) -> bool:
+    """Whether all reachable voters have returned from a refused build to the active one. The
+    refusal is then no longer worth printing.
 
     A build keeps its name when only its data files or its cluster version change, so the offers
     cannot show whether the voters have returned from such a build. The result is then False.
     """
-    active = members["build"]
-    is_other_build = members["refused_build"] != active
-    return is_other_build and set(_offers(members).values()) <= {active, ""}
+    active = view["build"]
+    is_other_build = view["refused_build"] != active
+    return is_other_build and set(_offers(view).values()) <= {active, ""}
 
 
-def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
+def _need_earlier_build(leader: Address, view: dict[str, Any]) -> list[int]:
     """Return the members whose next start may replay entries of an earlier build.
 
     Such a member has not applied the upgrade yet, has taken no snapshot since, or does not answer.
     """
-    reached = statuses(leader, members)
+    reached = statuses(leader, view)
     independent = {
         id
         for id, (_, status) in reached.items()
-        if status["build"] == members["build"] and status.get("needs_earlier_build") is False
+        if status["build"] == view["build"] and status.get("needs_earlier_build") is False
     }
-    return [member["id"] for member in members["members"] if member["id"] not in independent]
+    return [member["id"] for member in view["members"] if member["id"] not in independent]
 
 
-def _report(members: dict[str, Any]) -> dict[str, Any]:
+def _report(view: dict[str, Any]) -> dict[str, Any]:
     """Return the fields that the command prints. "next" says what has to happen before another
     build takes effect."""
-    offers, preparing = _offers(members), _preparing(members)
-    others = set(offers.values()) - {members["build"], ""}
-    is_refused = members["refused_build"] in others
-    is_rolled_back = not is_refused and members["withdrawn_build"] in others
+    offers, preparing = _offers(view), _preparing(view)
+    other_offers = set(offers.values()) - {view["build"], ""}
+    is_refused = view["refused_build"] in other_offers
+    is_rolled_back = not is_refused and view["withdrawn_build"] in other_offers
     step = next_step(
-        members["build"],
+        view["build"],
         offers,
-        is_switching=members["is_switching"],
+        is_switching=view["is_switching"],
         is_rolled_back=is_rolled_back,
         is_refused=is_refused,
     )
-    if failure := members.get("preparation_failure"):
+    if failure := view.get("preparation_failure"):
         step = (
             f"The new build cannot read the state: {failure.removesuffix('.')}. Restart the voters "
             "with corrected code. If the data is at fault instead, correct it and run `leftfold "
             "upgrade --now`. `leftfold upgrade --check` with its code shows what to change."
         )
-    elif any(each["stage"] == "stopped" for each in preparing):
+    elif any(replica["stage"] == "stopped" for replica in preparing):
         step = (
             "An upcaster or a hook of the new build hangs or crashes; the replicas' output has its "
             "stack. Restart the voters with other code. If it is only slow, `leftfold upgrade --now` "
             "converts the state while clients wait."
         )
     # At least half as many replicas have failed as there are voters.
-    elif 2 * sum(each["stage"] == "failed" for each in preparing) >= max(1, len(offers)):
+    elif 2 * sum(replica["stage"] == "failed" for replica in preparing) >= max(1, len(offers)):
         step = (
             "Followers have met data that the new build cannot read; their output says which. Once "
             "it is corrected, run `leftfold upgrade --now`."
@@ -435,8 +457,8 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
             "The new build takes effect once the leader and a majority have prepared their state."
         )
     return {
-        "build": None if members["build"] == UNKNOWN else members["build"],
-        "rules": members["rules"],
+        "build": None if view["build"] == UNKNOWN else view["build"],
+        "rules": view["rules"],
         "voters": [{"id": id, "offers": build or None} for id, build in offers.items()],
         "preparing": preparing,
         "next": step,
@@ -457,37 +479,38 @@ def next_step(
     that the leader has yet to apply an entry that may change the build. `is_rolled_back` and
     `is_refused` say what has become of the other build that is offered; an abort is a refusal.
     """
-    new = sorted({build for build in offers.values() if build not in ("", active)})
-    if not new:
+    others = sorted({build for build in offers.values() if build not in ("", active)})
+    if not others:
         return "All reachable voters offer the active build."
-    if len(new) > 1:
-        return f"The voters offer {len(new)} other builds: start all of them with the same code."
-    offering = [id for id, build in offers.items() if build == new[0]]
+    if len(others) > 1:
+        return f"The voters offer {len(others)} other builds: start all of them with the same code."
+    (new,) = others
+    offering = [id for id, build in offers.items() if build == new]
     missing = [id for id in offers if id not in offering]
     if missing and (is_rolled_back or is_refused):
         fate = "is rolled back" if is_rolled_back else "was not activated"
         return (
-            f"Build {new[0]} {fate}: restart {_replicas(offering)} with the code of the active "
+            f"Build {new} {fate}: restart {_replicas(offering)} with the code of the active "
             "build. To try it again instead, start all voters with it, and run "
             "`leftfold upgrade --now`."
         )
     if missing:
         verb = "is" if len(missing) == 1 else "are"
-        return f"Build {new[0]} takes effect once {_replicas(missing)} {verb} started with it too."
+        return f"Build {new} takes effect once {_replicas(missing)} {verb} started with it too."
     if is_switching:
-        return f"Build {new[0]} is being activated: `leftfold status` shows a migration that runs."
+        return f"Build {new} is being activated: `leftfold status` shows a migration that runs."
     if is_rolled_back:
         return (
-            f"Build {new[0]} is rolled back: restart the replicas with the code of the active "
+            f"Build {new} is rolled back: restart the replicas with the code of the active "
             "build. Otherwise, `leftfold upgrade --now` activates it again."
         )
     if is_refused:
         return (
-            f"All voters offer build {new[0]}. Release corrected code, or remove the cause and try "
+            f"All voters offer build {new}. Release corrected code, or remove the cause and try "
             "it again with `leftfold upgrade --now`."
         )
     return (
-        f"All voters offer build {new[0]}, but it is not active, as after a rollback: "
+        f"All voters offer build {new}, but it is not active, as after a rollback: "
         "`leftfold upgrade --now` activates it."
     )
 
@@ -503,12 +526,13 @@ def _print(report: dict[str, Any]) -> None:
     print(f"active    {build}, cluster version {report['rules']}")
     for voter in report["voters"]:
         print(f"replica {voter['id']} offers {voter['offers'] or 'nothing: it is unreachable'}")
-    for each in report["preparing"]:
-        print(f"replica {each['id']} {STAGES[each['stage']].format(each['percent'])}")
+    for replica in report["preparing"]:
+        print(f"replica {replica['id']} {STAGES[replica['stage']].format(replica['percent'])}")
     if needing := report["need_earlier_build"]:
+        noun = "replicas" if len(needing) > 1 else "replica"
         print(
             "If an earlier build needed other libraries, keep them installed: "
-            f"replica{'s' * (len(needing) > 1)} {', '.join(map(str, needing))} may replay its "
+            f"{noun} {', '.join(map(str, needing))} may replay its "
             "entries at the next start."
         )
     else:

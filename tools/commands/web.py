@@ -49,6 +49,7 @@ from ..terminal.sigterm import run_until_sigterm
 from ..terminal.spellings import Directory
 
 LIMITS = WebLimits()
+"""The default limits."""
 Limit = Annotated[int, between(1, 1_000_000)]
 Descriptors = Annotated[tuple[Annotated[int, between(3, 1 << 20)], ...], Parameter(show=False)]
 
@@ -180,7 +181,9 @@ def web(
         Print the events "notice", "ready", "down" (no process runs) and "stopped" as JSON lines on stdout.
     """
     # The options, to pass on to children. This comes first, while they are the only local names.
-    given = {name: value for name, value in locals().items() if name not in ("app", "end_with")}
+    given_options = {
+        name: value for name, value in locals().items() if name not in ("app", "end_with")
+    }
     code = sidecar_code()
     if like_parent:
         return web(app, **code.options_from_parent, end_with=end_with)
@@ -203,13 +206,13 @@ def web(
         _require_rereadable(token_file)
         code.keep_for_children()
     os.environ[CONNECT_VARIABLE] = connect  # A caller function may ask the cluster.
-    loaded = code.load_app(app, config)
+    loaded_app = code.load_app(app, config)
     # Only the file's tokens are wanted. The server does reload the file. `is_reloaded=False` merely
     # has the warnings about its lines printed here, which for a replica the gateway would do.
     _, tokens, _ = find_tokens(token_file, is_reloaded=False) if token_file else ((), (), "")
     options = WebConfig(
         app=app,
-        app_build=code.build_names(loaded, app),
+        app_build=code.build_names(loaded_app, app),
         app_directory=code.directory,
         connect=connect,
         host=host,
@@ -246,7 +249,7 @@ def web(
             user_reserve_percent=user_reserve_percent,
         ),
     )
-    server = WebServer(options, loaded, metrics)
+    server = WebServer(options, loaded_app, metrics)
     raise_file_limit()
 
     def report(event: str, message: str, **fields: object) -> None:
@@ -266,8 +269,13 @@ def web(
     def serve() -> Coroutine[Any, Any, None]:
         if processes == 1:
             return server.run(ready)
-        each = given | {"processes": 1, "directory": None, "connect": connect, "json": True}
-        children = WebProcesses(processes, options, code, each)
+        child_options = given_options | {
+            "processes": 1,
+            "directory": None,
+            "connect": connect,
+            "json": True,
+        }
+        children = WebProcesses(processes, options, code, child_options)
         return children.run(ready, down=lambda: report("down", ALL_DOWN))
 
     try:
@@ -297,17 +305,13 @@ def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str,
                 f"Without --caller nobody is logged in, so no page may call {', '.join(guarded)}."
             )
             yield notice, {"guarded": guarded}
-        # Warn if any of these three limits differs from its default.
         limits = config.limits
-        if (
-            limits.caller_connections_max,
-            limits.caller_keys_max,
-            limits.caller_actors_per_hour_max,
-        ) != (
-            LIMITS.caller_connections_max,
-            LIMITS.caller_keys_max,
-            LIMITS.caller_actors_per_hour_max,
-        ):
+        has_changed_caller_limit = (
+            limits.caller_connections_max != LIMITS.caller_connections_max
+            or limits.caller_keys_max != LIMITS.caller_keys_max
+            or limits.caller_actors_per_hour_max != LIMITS.caller_actors_per_hour_max
+        )
+        if has_changed_caller_limit:
             yield "--caller-connections, --caller-keys and --caller-actors need --caller.", {}
         return
     if config.has_tokens:

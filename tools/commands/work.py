@@ -1,4 +1,11 @@
-"""`leftfold work`: run the effects that an app's handlers start (runtime/worker/)."""
+"""`leftfold work`: run the effects that an app's handlers start (runtime/worker/).
+
+An *effect* is work outside the cluster, such as an HTTP call. A function marked `@runs` does that
+work, and the worker holds a *lease* on the effect during each attempt.
+
+A *suspect* is an effect that may have killed earlier workers. To survive it, the worker starts this
+command a second time, with the hidden option --trials-fd, and runs suspects in that process.
+"""
 
 import asyncio
 import os
@@ -31,7 +38,8 @@ from ..terminal.service import Service
 from ..terminal.spellings import Directory
 
 SPARE_THREADS = 32
-"""`asyncio.to_thread` and lookups of host names have a thread for each slot, and this many more."""
+"""The pool for `asyncio.to_thread` and for lookups of host names has a thread for each effect that
+may run at once, and this many more."""
 LOOPBACK = ("127.0.0.0/8", "::1")
 """Webhooks may reach these only during development: a server has private services there too."""
 
@@ -107,20 +115,22 @@ def work(
     for id, cls in effects.items():
         if cls is Webhook and id not in functions:
             functions[id] = _webhook_function(resources, webhook_secrets, allowed, service)
-    others = ", ".join(cls.__name__ for id, cls in effects.items() if id not in functions)
+    unhandled = ", ".join(cls.__name__ for id, cls in effects.items() if id not in functions)
     if not functions:
         raise OperatorError(
-            f"No function runs {others}: mark one with @runs, and name its module, as in "
+            f"No function runs {unhandled}: mark one with @runs, and name its module, as in "
             f"`leftfold work {app} effects`."
         )
-    # The command line of the second process, which runs suspect effects (`_start_for_trials`). That
-    # process comes here too, and is the one that has `trials_fd`.
-    arguments = [app, *modules, f"--connect={connect}", *(["--json"] if json else [])]
+    # The command line of the process for suspects.
+    arguments = [app, *modules, f"--connect={connect}"]
+    if json:
+        arguments.append("--json")
     if webhook_secrets is not None:
         arguments.append(f"--webhook-secrets={webhook_secrets}")
     arguments += [f"--webhook-allow={each}" for each in allowed]
     if send_webhooks:
         arguments.append("--send-webhooks")
+    # That process loads the same app, so it needs as much memory as this one has used so far.
     loaded_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     names = [effects[id].__name__ for id in functions]
     trials = Trials(partial(_start_for_trials, arguments, folder, loaded_bytes), names)
@@ -139,7 +149,7 @@ def work(
         if trials_fd is not None:
             service.run(run, "The process for suspects has ended.", dict)
             return 0
-        remainder = f" Other workers have to run {others}." if others else ""
+        remainder = f" Other workers have to run {unhandled}." if unhandled else ""
         service.report("info", f"Running {', '.join(names)} for {connect}.{remainder}")
         service.run(run, "Effects finished: {finished}.", lambda: {"finished": worker.finished})
     return 0

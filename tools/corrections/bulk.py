@@ -1,11 +1,12 @@
 """Corrects many actors from a file, and applies each row at most once.
 
 This is `leftfold set --from FILE`. Each row names an actor, and each of its *cells* gives a value
-for one *place* in that actor: a field, or a path into a field (row_files.py).
+for one *location* in that actor: a field, or a path into a field. row_files.py and spools.py call
+such a location a *place*.
 
 `plan` reads the whole file, and asks the cluster what each row would change. So a mistake anywhere
 in the file changes nothing. `apply` then sends a correction for each row, which takes effect only
-if the row's places still hold what the cluster saw during planning. In the same transaction, the
+if the row's locations still hold what the cluster saw during planning. In the same transaction, the
 cluster records that the file is consumed up to that row (known_files.py). So wherever a run stops,
 the next run goes on from there.
 
@@ -60,8 +61,11 @@ PROBLEMS_MAX = 10
 ROW_BYTES_MAX = 56 * 1024
 """The size limit of a row, so that it fits in one request with its attribution."""
 ADVANCE_EVERY = 1_000
+"""The progress bar advances once in this many rows."""
 SKIPPED = frozenset((CellOutcome.LEFT_ALONE, CellOutcome.NO_ACTOR))
+"""The outcomes of cells whose location will not hold the value that the file gives."""
 NO_CHANGES = msgspec.Raw(msgspec.msgpack.encode([]))
+"""The encoded changes of a row that changes nothing."""
 
 _Progress = tuple[str, str, str, int, int, int, int]
 """The fields of a `RowProgress`: the file's source name, the previous and the new position, the
@@ -74,6 +78,7 @@ class _ReadRow(msgspec.Struct, array_like=True, gc=False):
     """A row of the file, with the checksum of its key and its cells."""
 
     number: int
+    """The row's line in a CSV file, or its position in a JSON file."""
     checksum: int
     values: msgspec.Raw
     """The key and the cells, as `PrepareRows` has them."""
@@ -82,7 +87,8 @@ class _ReadRow(msgspec.Struct, array_like=True, gc=False):
 
 
 class _PlannedRow(msgspec.Struct, array_like=True, gc=False):
-    """A row with its `PreparedRow`."""
+    """A row with what the cluster has said about it (a `PreparedRow`): the actor's encoded key, the
+    changes to make, and the outcome of each cell."""
 
     row: _ReadRow
     key: bytes
@@ -120,6 +126,7 @@ class BulkCorrection:
     _known: KnownFile | None = None
     """What the cluster knows of the file. None before `plan`, and if the file has no rows."""
     _type_id: int = 0
+    """The id of the class `actor`, which the cluster names during planning."""
     _read_rows: Spool = Factory(Spool)
     _planned_rows: Spool = Factory(Spool)
     _progress: _Progress = field(init=False)
@@ -145,29 +152,35 @@ class BulkCorrection:
         self._read()
         if not self.rows:
             return
-        marks = ((str(row.number), row.checksum) for row in map(_decode_read, self._read_rows))
-        known = KnownFile.find(self.client, self.file.path, self.actor, marks, self.rows, intent)
+        # The cluster recognizes a file that it has seen before by the checksums of its rows.
+        checksums = ((str(row.number), row.checksum) for row in map(_decode_read, self._read_rows))
+        known = KnownFile.find(
+            self.client, self.file.path, self.actor, checksums, self.rows, intent
+        )
         self._known = known
         self.rows_done_before = known.progress.taken
         self.rows_skipped_before = known.progress.set_aside
-        with closing(Places()) as places:
-            self._check_rows(places, overwrites)
-            for place, first, last in places.repeated(self._planned_places(), PROBLEMS_MAX):
+        with closing(Places()) as locations:
+            self._check_rows(locations, overwrites)
+            for location, first_row, last_row in locations.repeated(
+                self._planned_locations(), PROBLEMS_MAX
+            ):
                 self._note_problem(
-                    last, f"{place} of this actor is given twice, here and at {first}"
+                    last_row, f"{location} of this actor is given twice, here and at {first_row}"
                 )
         if self.problems:
             raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
 
     def _read(self) -> None:
-        # The same rows count as another file if they are for another class.
+        """Parse the whole file into `_read_rows`."""
+        # The class seeds each checksum, so the same rows count as another file for another class.
         seed, text = crc32(self.actor.encode()), self.file.text
         with progress("reading", text.size(), "bytes") as advance:
             for number, key, cells, written in self.file.rows(self._describe):
                 values = _encode((key, cells))
                 if len(values) > ROW_BYTES_MAX:
                     raise self._too_large(number)
-                row = number, crc32(values, seed), msgspec.Raw(values), written
+                row = number, crc32(values, seed), msgspec.Raw(values), written  # A `_ReadRow`.
                 self._read_rows.add(_encode(row))
                 self.rows += 1
                 if self.rows % ADVANCE_EVERY == 0:
@@ -176,14 +189,17 @@ class BulkCorrection:
     def _describe(self, places: list[str]) -> Columns:
         return self.client.prepare(DescribeColumns(self.actor, places))
 
-    def _check_rows(self, places: Places, overwrites: bool) -> None:
-        mistakes: dict[str, list[int]] = {}
+    def _check_rows(self, locations: Places, overwrites: bool) -> None:
+        """Have the cluster plan the rows that no earlier run has consumed. This fills
+        `_planned_rows`, and notes the rows' mistakes in `problems`."""
+        mistakes: dict[str, list[int]] = {}  # The numbers of the rows, by the error that they have.
         checked = self.rows_done_before
         rows = map(_decode_read, islice(self._read_rows, checked, None))
         with progress("checking", self.rows, "rows") as advance:
             for batch in paced(rows, lambda row: len(row.values), limit=QUERY_ROWS_MAX):
-                self._check_batch(batch, places, mistakes, overwrites)
-                advance(checked := checked + len(batch))
+                self._check_batch(batch, locations, mistakes, overwrites)
+                checked += len(batch)
+                advance(checked)
                 if sum(map(len, mistakes.values())) >= PROBLEMS_MAX:
                     break
         for mistake, (first, *later) in mistakes.items():
@@ -192,7 +208,7 @@ class BulkCorrection:
     def _check_batch(
         self,
         batch: list[_ReadRow],
-        places: Places,
+        locations: Places,
         mistakes: dict[str, list[int]],
         overwrites: bool,
     ) -> None:
@@ -200,41 +216,44 @@ class BulkCorrection:
         values = [_decode_values(row.values) for row in batch]
         prepared_rows = self._prepare(values, overwrites)
         all_outcomes: list[CellOutcome] = []
-        given: list[tuple[bytes, str]] = []
+        batch_locations: list[tuple[bytes, str]] = []
         for row, (key_text, cells), prepared in zip(batch, values, prepared_rows, strict=True):
             key, changes, outcomes, error = prepared
             if error:
                 mistakes.setdefault(error, []).append(row.number)
                 continue
-            encoded = _encode(changes)
-            if len(key) + len(encoded) > ROW_BYTES_MAX:
+            encoded_changes = _encode(changes)
+            if len(key) + len(encoded_changes) > ROW_BYTES_MAX:
                 raise self._too_large(row.number)
-            planned = row, key, msgspec.Raw(encoded), outcomes
+            planned = row, key, msgspec.Raw(encoded_changes), outcomes  # A `_PlannedRow`.
             self._planned_rows.add(_encode(planned))
             all_outcomes += outcomes
-            for place, _, _ in cells:
-                given.append((key, place))
+            for location, _, _ in cells:
+                batch_locations.append((key, location))
             if (
                 CellOutcome.NO_ACTOR in outcomes
                 and len(self.examples[CellOutcome.NO_ACTOR]) < EXAMPLES_MAX
             ):
                 self.examples[CellOutcome.NO_ACTOR].append({"key": key_text})
         self.planned.update(all_outcomes)
-        places.add(given)
+        locations.add(batch_locations)
 
     def _prepare(self, rows: list[Any], overwrites: bool) -> list[PreparedRow]:
+        """Ask the cluster what these rows, each (key, cells), would change. Keep a few examples."""
         answer = self.client.prepare(PrepareRows(self.actor, rows, self.file.is_json, overwrites))
         self._type_id = answer.type_id
         for position, outcome, change in answer.examples:
             if len(self.examples[outcome]) < EXAMPLES_MAX:
-                self.examples[outcome].append({"key": rows[position][0]} | asdict(change))
+                key, _ = rows[position]
+                self.examples[outcome].append({"key": key} | asdict(change))
         return answer.rows
 
-    def _planned_places(self) -> Iterator[tuple[bytes, str, int]]:
+    def _planned_locations(self) -> Iterator[tuple[bytes, str, int]]:
+        """Yield the actor's key, the location and the row's number, for each planned cell."""
         for planned in map(_decode_planned, self._planned_rows):
             _, cells = _decode_values(planned.row.values)
-            for place, _, _ in cells:
-                yield planned.key, place, planned.row.number
+            for location, _, _ in cells:
+                yield planned.key, location, planned.row.number
 
     def _too_large(self, number: int) -> OperatorError:
         return OperatorError(
@@ -258,7 +277,10 @@ class BulkCorrection:
         before = self._known.progress
         digest = before.origin.digest if before.origin else 0
         position = before.position
-        self._progress = self._known.claim(self.client), position, position, 0, digest, 0, 0
+        source = self._known.claim(self.client)
+        # Begin where the earlier runs have stopped. `_send` reads only the source, the new position
+        # and the digest from this.
+        self._progress = source, position, position, 0, digest, 0, 0
         encoded_why = msgspec.Raw(_encode(why))
         with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
             for encoded in paced(self._planned_rows, len):
@@ -268,48 +290,62 @@ class BulkCorrection:
     def _send(self, batch: list[_PlannedRow], why: Any) -> None:
         """Send the corrections of a batch. `why` is an encoded `Attribution`.
 
-        A row without changes needs no request of its own: the next request moves the file's
-        position past it. Skipped rows are saved to their file before that happens, so no crash can
-        hide one.
+        Each request moves the cluster's position in the file, from that of the previous request to
+        its own row. So the cluster can refuse a request that is out of turn.
+
+        A row without changes needs no request of its own, since the next request moves the position
+        past it. Only the batch's last row has no next request, and then gets a `PassRows`. Skipped
+        rows are saved to their file before the position moves, so no crash can hide one.
         """
-        source, _, previous, _, digest, _, _ = self._progress
+        source, _, previous_position, _, digest, _, _ = self._progress
         commands: list[tuple[bytes, Correct | PassRows]] = []
-        corrected: list[_PlannedRow] = []
+        sent: list[_PlannedRow] = []  # The row of each of the `commands`.
         # These count the rows since the last request.
         rows = skipped = 0
         for planned in batch:
             row = planned.row
             digest = next_digest(digest, row.checksum)
             rows += 1
-            if not SKIPPED.isdisjoint(planned.outcomes):
+            has_skipped_cell = not SKIPPED.isdisjoint(planned.outcomes)
+            if has_skipped_cell:
                 self._skip(planned, SKIPPED)
                 skipped += 1
             has_changes = planned.changes != NO_CHANGES
             if not has_changes and planned is not batch[-1]:
                 continue
             position = str(row.number)
-            passed: Any = source, previous, position, row.checksum, digest, rows, skipped
+            row_progress: Any = (
+                source,
+                previous_position,
+                position,
+                row.checksum,
+                digest,
+                rows,
+                skipped,
+            )
             if has_changes:
                 changes: Any = planned.changes
-                request = Correct(why, changes, planned.key, self._type_id, passed)
+                request = Correct(why, changes, planned.key, self._type_id, row_progress)
             else:
-                request = PassRows(passed)
+                request = PassRows(row_progress)
             commands.append((NO_KEY, request))
-            corrected.append(planned)
-            self._progress, previous, rows, skipped = passed, position, 0, 0
-        self._settle(corrected, self.client.ask_many(commands))
+            sent.append(planned)
+            self._progress = row_progress
+            previous_position = position
+            rows = skipped = 0
+        self._settle(sent, self.client.ask_many(commands))
 
     def _settle(self, sent: list[_PlannedRow], replies: Sequence[object]) -> None:
         """Note the replies, and raise the first error that is not about its own row."""
         errors: list[Exception] = []
         for planned, reply in zip(sent, replies, strict=True):
-            values = planned.outcomes.count(CellOutcome.SET)
+            value_count = planned.outcomes.count(CellOutcome.SET)
             if not isinstance(reply, Exception):
-                self.values_set += values
+                self.values_set += value_count
             elif isinstance(reply, Rejected) and reply.reason == OUT_OF_TURN:
                 errors.append(OperatorError("Another run is applying this file."))
             elif isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
-                self.values_failed += values
+                self.values_failed += value_count
                 self._note_problem(planned.row.number, str(reply))
                 self._skip(planned, {CellOutcome.SET})
             else:
@@ -317,12 +353,12 @@ class BulkCorrection:
         if errors:
             raise errors[0]
 
-    def _skip(self, planned: _PlannedRow, undone: AbstractSet[CellOutcome]) -> None:
+    def _skip(self, planned: _PlannedRow, outcomes_to_save: AbstractSet[CellOutcome]) -> None:
         """Save the row's cells that have one of these outcomes, if there are any."""
         row, outcomes = planned.row, planned.outcomes
-        done = [at for at, outcome in enumerate(outcomes) if outcome not in undone]
-        if len(done) < len(outcomes):
-            self.skipped.add(row.number, msgspec.msgpack.decode(row.written), done)
+        done_cells = [at for at, outcome in enumerate(outcomes) if outcome not in outcomes_to_save]
+        if len(done_cells) < len(outcomes):
+            self.skipped.add(row.number, msgspec.msgpack.decode(row.written), done_cells)
 
     def _note_problem(self, number: int, problem: str, *, is_repeated: bool = False) -> None:
         where = self.file.where(number) + (" and others" if is_repeated else "")

@@ -37,7 +37,10 @@ class KnownFile:
     progress: Source
     """How far the file was applied. It has no origin if the file is new."""
     origin: Origin
+    """Where the file is now, and the position and checksum of its first row."""
     sources_begun: int
+    """How many sources the cluster had begun at the lookup. `claim` sends this back, so that the
+    cluster notices if another run has begun a source in between."""
 
     @classmethod
     def find(
@@ -56,7 +59,9 @@ class KnownFile:
         rows = iter(rows)
         first = next(rows)
         location = short_name(f"{path.resolve()} (for set {actor})")
+        # With --as-new (`is_new`), the stamp tells a repetition of this run from another new run.
         origin = Origin([location], *first, stamp=stamp_of(path) if intent.is_new else "")
+        # Query the sources that might be this file. Compare its rows with what each has consumed.
         found = client.prepare(FindSources(location, origin.first_checksum))
         comparison = Comparison(
             {name: each for name, each in found.candidates.items() if each.origin}
@@ -65,8 +70,11 @@ class KnownFile:
         while not comparison.is_complete and (row := next(rows, None)):
             comparison.add(*row)
         name = choose(found, comparison.likenesses, found.at_location, origin, intent)
-        if name and not (intent.is_new and found.candidates[name].taken == count):
-            return cls(name, found.candidates[name], origin, found.sources_begun)
+        if name:  # The file continues this source.
+            source = found.candidates[name]
+            starts_over = intent.is_new and source.taken == count
+            if not starts_over:
+                return cls(name, source, origin, found.sources_begun)
         return cls(short_name(f"set {path.name}"), Source(), origin, found.sources_begun)
 
     def claim(self, client: OperatorClient) -> str:

@@ -11,6 +11,10 @@ For example, this row sets `cents` of the actor "alice" to 500, provided that it
 
     key,cents,if cents
     alice,500,450
+
+`RowFile` matches the names of the columns with the class's fields, and `_header` gives each column
+its role. The resulting `_Header` turns each row into a key and its *cells*, one for each place.
+`RowFile` also writes rows back in the file's format, for the file of skipped rows.
 """
 
 import json
@@ -31,14 +35,16 @@ from ..input_files.text_file import TableError, TextFile, is_json
 
 KEY, ITEM_KEY, IF, SKIP = "key", "item_key", "if ", "skip "
 COLUMN = re.compile(r"((?:if|skip) +)?([^.\[]*)(.*)", re.IGNORECASE | re.DOTALL)
-"""A prefix, a field, and a place inside the field."""
+"""The three parts of a column's name: `if` or `skip`, a field, and a path inside the field. In
+`if holds[3].cents`, the field is `holds`."""
 HEADERS_MAX = 1_000
 """The size of the cache of headers. Each object of a JSON file may have other members, and so
 another header.
 """
 
 Describe = Callable[[list[str]], Columns]
-"""Asks the cluster about these places."""
+"""A function that asks the cluster for the class's fields, and for the kind of value that its key
+and each of these places hold."""
 Cell = tuple[str, str | None, tuple[str | None] | None]
 """The `Cell` of a request: a place, its new value, and the value that it must have now. The last is
 wrapped in a tuple, or None if the row has no such condition. A plain tuple is encoded alike, and
@@ -71,6 +77,7 @@ class RowFile:
 
     def rows(self, describe: Describe) -> Iterator[Row]:
         """Yield the rows of the file. Raises OperatorError."""
+        # The first line that is not blank shows the format. The lines read for that are put back.
         lines, blank_lines = self.text.lines(splits_json=True), 0
         while (first := next(lines, "")).isspace():
             blank_lines += 1
@@ -92,21 +99,23 @@ class RowFile:
         """Return a row in the format of its file, for a file of skipped rows. The cells at the
         positions `done` need no correction any more, so they are marked `skip`.
         """
-        if isinstance(written, dict):
+        if isinstance(written, dict):  # A JSON object, whose values are still JSON text.
             header = _header(tuple(written))
             places = [place for place, _, _ in header.places_in([*written.values()])]
             members = written | {SKIP + places[at]: "true" for at in done}
             pairs = (f"{json.dumps(name)}: {value}" for name, value in members.items())
             return f"{{{', '.join(pairs)}}}\n"
         header, added = self._table_header, self._added_skips()
-        names, cells = [*header.names, *added], [*written, *[None] * len(added)]
+        names = [*header.names, *added]
+        cells = [*written, *[None] * len(added)]
         places = [place for place, _, _ in header.places_in(written)]
         for at in done:
             cells[names.index(SKIP + places[at])] = "true"
         return csv_line(cells, self._table.separator)
 
     def _added_skips(self) -> list[str]:
-        """Return the `skip` columns that a file of skipped rows needs, and this file lacks."""
+        """Return the `skip` columns that a file of skipped rows needs, and this file lacks. With a
+        single place it needs none, since a row is then saved whole or not at all."""
         header = self._table_header
         places = [place for place, _, _ in header.places]
         return [SKIP + place for place in places if len(places) > 1 and place not in header.skips]
@@ -117,7 +126,8 @@ class RowFile:
         for number, (_, members) in enumerate(JsonRows(lines, str(self.path)), 1):
             names = tuple(members)
             try:
-                if (header := headers.get(names)) is None:
+                header = headers.get(names)
+                if header is None:
                     if len(headers) >= HEADERS_MAX:
                         headers.clear()
                     header = headers[names] = _header(self._spelled(names, fields))
@@ -125,6 +135,7 @@ class RowFile:
             except (msgspec.DecodeError, _Mistake) as error:
                 raise TableError(f"{self.where(number)}: {error}.") from None
             if header.names != names:
+                # `excerpt` expects the class's spelling of the names, and no ignored members.
                 pairs = zip(header.names, members.values(), strict=True)
                 members = {name: value for name, value in pairs if name}
             yield number, key, cells, members
@@ -143,9 +154,11 @@ class RowFile:
         for batch in reader.batches():
             if reader.refusals:  # The reader looks for further unreadable columns, and then raises.
                 continue
-            nothing = [None] * len(batch.lines)
-            columns = (batch.columns.get(at, nothing) for at in range(len(header.names)))
-            rows = zip(batch.lines, zip(*columns, strict=True), batch.rows, strict=True)
+            # The reader yields columns, without the ignored ones. Turn them back into rows.
+            ignored = [None] * len(batch.lines)
+            columns = (batch.columns.get(at, ignored) for at in range(len(header.names)))
+            values_by_row = zip(*columns, strict=True)
+            rows = zip(batch.lines, values_by_row, batch.rows, strict=True)
             for line, values, written in rows:
                 try:
                     key, cells = header.row(values, _csv_key)
@@ -158,6 +171,7 @@ class RowFile:
         name becomes empty.
         """
         known = [*fields, KEY, f"_{KEY}", ITEM_KEY]
+        # A plain name ignores case and punctuation. If two are the same, the first one wins.
         by_plain_name = {plain_name(name): name for name in reversed(known)}
         if not any(plain_name(name) == KEY for name in names):
             found = ", ".join(map(label, names[:20]))
@@ -167,14 +181,18 @@ class RowFile:
         for name in names:
             match = COLUMN.fullmatch(name)
             assert match is not None
-            prefix, head, inside = match.groups("")
-            field_name = head if head in known else by_plain_name.get(plain_name(head))
+            prefix, written_field, path = match.groups("")
+            field_name = (
+                written_field
+                if written_field in known
+                else by_plain_name.get(plain_name(written_field))
+            )
             if not name or self.options.ignores(name):
                 spelled.append("")
             elif field_name is None:
                 unknown.append(name)
             else:
-                spelled.append(f"{prefix.strip().lower()} {field_name}{inside}".lstrip())
+                spelled.append(f"{prefix.strip().lower()} {field_name}{path}".lstrip())
         if unknown:
             raise _Mistake(_describe_unknown(unknown[:LISTED_MAX], fields))
         return tuple(spelled)
@@ -213,7 +231,9 @@ class _Header:
 
     names: tuple[str, ...]
     key: int
+    """The position of the column `key`."""
     item_key: int | None
+    """The position of the column `item_key`, or None if no place refers to it."""
     places: list[tuple[str, int, int | None]]
     """The places, each with the columns of its value and of its expected value."""
     skips: dict[str, int]
@@ -244,17 +264,19 @@ class _Header:
     def row(
         self, values: Sequence[str | None], as_key: Callable[[str | None], str | None]
     ) -> tuple[str, list[Cell]]:
-        """The key and the cells."""
+        """Return a row's key and cells, given the value of each column. `as_key` decodes a key as
+        the file's format writes it."""
         key = as_key(values[self.key])
         item_key = "" if self.item_key is None else as_key(values[self.item_key])
         if key is None or item_key is None:
             raise _Mistake("its key is missing")
         cells: list[Cell] = []
-        for place, column, expected in self.places_in(values):
+        for place, column, if_column in self.places_in(values):
             if self.item_key is not None:
                 item = item_key if _is_array(item_key) else json.dumps(item_key)
                 place = place.replace(f"[{ITEM_KEY}]", f"[{item}]")
-            cells.append((place, values[column], None if expected is None else (values[expected],)))
+            condition = None if if_column is None else (values[if_column],)
+            cells.append((place, values[column], condition))
         return key, cells
 
 
@@ -269,12 +291,17 @@ def _is_array(text: str) -> bool:
 
 
 def _header(names: tuple[str, ...]) -> _Header:
+    """Give each column its role, by its name. A column with an empty name is ignored."""
     columns: dict[str, int] = {}
     for column, name in enumerate(names):
-        if name and columns.setdefault(name, column) != column:
+        if name in columns:
             raise _Mistake(f"there are two columns {name}")
-    # SQL's own column comes first, and has an underscore if the actor has a field called `key`.
-    key = columns.pop(next((name for name in columns if name in (KEY, f"_{KEY}")), KEY), None)
+        if name:
+            columns[name] = column
+    # If the actor has a field called `key`, `leftfold sql` calls the actor's key `_key`, and puts
+    # it before that field. So the first of these two names is the actor's key.
+    key_name = next((name for name in columns if name in (KEY, f"_{KEY}")), KEY)
+    key = columns.pop(key_name, None)
     if key is None:
         raise _Mistake(f"there is no column `{KEY}`")
     item_key = None

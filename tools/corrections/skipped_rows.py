@@ -19,6 +19,8 @@ from ...runtime.errors import OperatorError
 from .row_files import RowFile, Written
 
 OWN_SUFFIX = re.compile(r"\.skipped(-\d+)?$")
+"""What this module adds to a file's name. If the operator's file is itself one of skipped rows, the
+suffix is replaced rather than repeated."""
 
 
 @define

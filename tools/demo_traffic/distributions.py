@@ -94,6 +94,7 @@ def apply_action(book: Book, action: Action) -> None:
             book.reduce(order_id, min(quantity, book.quantity(order_id)))
     else:
         rank = own_rank(action)
+        # Trade against the other side. The third item of each fill is its quantity.
         filled = sum(fill[2] for fill in book.take(rank, quantity, quantity))
         if action.action == "add" and filled < quantity:
             book.rest(order_id, rank, quantity - filled)
@@ -128,7 +129,8 @@ class FlowStatistics:
         self.added_ns[action.symbol, action.order_id] = action.time_ns
         self.symbols[action.symbol] += 1
         self.sizes[action.quantity] += 1
-        self.buys += action.side == "buy"
+        if action.side == "buy":
+            self.buys += 1
         self.prices.setdefault(action.symbol, action.price)
 
 
@@ -174,7 +176,8 @@ def frequent(sizes: Counter[int]) -> tuple[tuple[int, int], ...]:
     common = sorted(size for size, _ in sizes.most_common(SIZES_MAX))
     counts = dict.fromkeys(common, 0)
     for size, count in sizes.items():
-        counts[min(common, key=lambda other: (abs(other - size), other))] += count
+        nearest = min(common, key=lambda other: (abs(other - size), other))
+        counts[nearest] += count
     return tuple(counts.items())
 
 

@@ -33,8 +33,11 @@ from ...runtime.fix.wire import Parser, frame, read_message
 VENUE = "VENUE"
 BANKS, FUNDS = ("BANK-A", "BANK-B", "BANK-C"), ("FUND-X", "FUND-Y", "FUND-Z")
 FEED_S, QUOTE_S, DEAL_S, RETRY_S = 0.4, 0.25, 1.5, 0.5
+"""The pauses between two prices of the feed, a bank's quotes, a fund's deals, and attempts to
+connect."""
 MILLION = Decimal(1_000_000)
 READ = {layout.type: layout for layout in map(layout_of, (Snapshot, QuoteRequest, Quote))}
+"""The layouts of the messages that a member reacts to, by their FIX message type."""
 
 
 @define(eq=False)
@@ -69,6 +72,7 @@ class Trader:
     _numbers: count[int] = field(factory=lambda: count(1), init=False)
     _ids: count[int] = field(factory=lambda: count(time.time_ns() // 1_000_000), init=False)
     _resting: dict[tuple[str, Side], str] = field(factory=dict[tuple[str, Side], str], init=False)
+    """The id of a bank's order in the book, for each symbol and side."""
     _books: dict[str, Snapshot] = field(factory=dict[str, Snapshot], init=False)
     _asked: str = field(default="", init=False)
     """The id of a fund's open request for quotes, or "". The fund accepts the first quote."""
@@ -101,7 +105,11 @@ class Trader:
         while True:
             await self.writer.drain()
             await asyncio.sleep(rng.uniform(0.5, 1.5) * (QUOTE_S if is_bank else DEAL_S))
-            (self._make_market if is_bank else self._take)(rng.choice([*PAIRS]))
+            symbol = rng.choice([*PAIRS])
+            if is_bank:
+                self._make_market(symbol)
+            else:
+                self._take(symbol)
 
     def _make_market(self, symbol: str) -> None:
         """Replace a bank's two resting orders in this symbol."""
@@ -131,10 +139,10 @@ class Trader:
         parser = Parser()
         while data := await reader.read(1 << 16):
             for received in filter(None, parser.feed(data)):
-                # The first field is the message's type.
-                if layout := READ.get(received.fields[0][1]):
+                _, message_type = received.fields[0]
+                if layout := READ.get(message_type):
                     self._react(read_message(layout, received.fields))
-                elif received.fields[0][1] == "1":
+                elif message_type == "1":
                     # Answer a TestRequest with a Heartbeat that repeats its id.
                     self._write("0", f"112={dict(received.fields)[112]}\x01")
         raise ConnectionError
@@ -152,7 +160,8 @@ class Trader:
             )
         elif message.request_id == self._asked:
             choices = [(Side.BUY, message.offer), (Side.SELL, message.bid)]
-            (side, price), self._asked = self.market.rng.choice(choices), ""
+            side, price = self.market.rng.choice(choices)
+            self._asked = ""
             # The order type "D" means "previously quoted".
             self._order(message.symbol, side, 3, price, kind="D", quote_id=message.quote_id)
 

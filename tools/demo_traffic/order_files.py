@@ -49,11 +49,12 @@ class OrderFile:
         self.notes = []
         file = TextFile(self.path)
         lines = file.lines()
+        # The first line that is not blank shows the format. The lines read for that are put back.
         first = ""
-        before: list[str] = []
+        peeked: list[str] = []
         while not first.strip() and (first := next(lines, "")):
-            before.append(first)
-        lines = chain(before, lines)
+            peeked.append(first)
+        lines = chain(peeked, lines)
         if FIRST_LINE.match(first) is None:
             actions = parse_csv(lines, str(self.path), self.notes.append)
             counts = None

@@ -113,16 +113,18 @@ class Flow:
     listings: list[Listing] = attrs.field(init=False)
     symbol_sums: list[int] = attrs.field(init=False)
     size_sums: list[int] = attrs.field(init=False)
+    # When the next new order arrives, and the id of the last one.
     arrival_ns: int = START_NS
     order_id: int = 0
-    # (time, order id) of what is planned; the order is removed or reduced then.
+    # A priority queue with the (time, order id) of each planned cancel or reduction. `planned` has
+    # the details, under the same pair.
     agenda: list[tuple[int, int]] = attrs.field(factory=list[tuple[int, int]])
     planned: dict[tuple[int, int], Planned] = attrs.field(factory=dict[tuple[int, int], Planned])
 
     def __attrs_post_init__(self) -> None:
         self.listings = [
-            Listing(f"S{rank:03}", max(100, self.draw(self.shape.price) // TICK) * TICK)
-            for rank in range(len(self.shape.symbols))
+            Listing(f"S{number:03}", max(100, self.draw(self.shape.price) // TICK) * TICK)
+            for number in range(len(self.shape.symbols))
         ]
         self.symbol_sums = list(accumulate(self.shape.symbols))
         self.size_sums = list(accumulate(count for _, count in self.shape.sizes))
@@ -132,7 +134,8 @@ class Flow:
         while self.agenda and self.agenda[0][0] <= self.arrival_ns:
             slot = heappop(self.agenda)
             planned = self.planned.pop(slot)
-            if slot[1] in planned.listing.book.ranks:
+            _, order_id = slot
+            if order_id in planned.listing.book.ranks:  # Otherwise a trade has filled the order.
                 action = self.end(slot, planned)
                 apply_action(planned.listing.book, action)
                 return action
@@ -175,7 +178,8 @@ class Flow:
         if not buys:
             own, opposite = opposite, own
         # Place the order relative to the best of its side, or else a spread away from the other
-        # side. Negating the other side's rank gives the same price as a rank of this side.
+        # side. Negating the other side's rank gives the same price as a rank of this side: a sell
+        # at 100 has the rank -100, and a buy at that price has the rank 100.
         if own.ranks:
             rank = own.ranks[-1] - self.draw(self.shape.distance_ticks) * TICK
         elif opposite.ranks:

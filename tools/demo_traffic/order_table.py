@@ -7,6 +7,9 @@ or digits, and # comments, are skipped.
 The notation of numbers, prices and dates is detected in the first rows and applies to the whole
 file. Anything ambiguous or unreadable raises TableError, which names the line and the column. No
 order is silently dropped.
+
+`parse_csv` has three steps. `Columns` finds each of the seven COLUMNS in the header.
+`RowReader.detect_notation` examines the first rows. `RowReader.action` then converts each row.
 """
 
 import re
@@ -119,10 +122,10 @@ class Columns:
         # end: "Price_USD" becomes "priceusd", and then "price".
         plain = [name_without_unit(name) for name in names]
         units = {*cells.TIME_UNITS_NS, *cells.PRICE_UNITS, *DATE_ORDERS}
-        bare = [
-            plain_column.removesuffix(unit) if (unit := unit_in(name)) in units else plain_column
-            for plain_column, name in zip(plain, names, strict=True)
-        ]
+        bare: list[str] = []
+        for plain_column, name in zip(plain, names, strict=True):
+            unit = unit_in(name)
+            bare.append(plain_column.removesuffix(unit) if unit in units else plain_column)
         for column, aliases in ALIASES.items():
             exact = [index for index, name in enumerate(plain) if name == plain_name(column)]
             aliased = [
@@ -131,13 +134,15 @@ class Columns:
             if column == "time_ns" and len(aliased) > 1:
                 # A date column next to a time column is part of that time.
                 aliased = [index for index in aliased if bare[index] != "date"]
-            if exact or aliased:
-                columns.indices[column] = (exact or aliased)[0]
-            if len(exact or aliased) > 1 and not columns.conflict:
-                both = " and ".join(quoted(names[index]) for index in (exact or aliased)[:2])
+            matches = exact or aliased
+            if matches:
+                columns.indices[column] = matches[0]
+            if len(matches) > 1 and not columns.conflict:
+                both = " and ".join(quoted(names[index]) for index in matches[:2])
                 columns.conflict = (
                     f"{both} could both be {column}: rename the right one to {column}"
                 )
+        # Look for the two optional columns among those that are left.
         for index, name in enumerate(bare):
             if index in columns.indices.values():
                 continue
@@ -174,18 +179,19 @@ def parse_csv(
         note(f"Skipped a title of {table.title_lines} lines above the header.")
     if columns.unused:
         note(f"Unused columns: {', '.join(map(label, columns.unused))}.")
+    # Each row with its line's number. A row is a comment if it is too short and begins with #.
     rows = (
         (number, [cell or "" for cell in row])
         for number, row in table.rows()
         if len(row) >= len(table.names) or not (row[0] or "").startswith("#")
     )
     reader = RowReader(table, columns)
-    first = list(islice(rows, SAMPLE_ROWS))
-    reader.detect_notation(first)
-    actions = [action for row in first if (action := reader.action(*row)) is not None]
+    sample = list(islice(rows, SAMPLE_ROWS))
+    reader.detect_notation(sample)
+    actions = [action for row in sample if (action := reader.action(*row)) is not None]
     check_order(table, actions)
     yield from actions
-    del first, actions
+    del sample, actions
     for row in rows:
         if (action := reader.action(*row)) is not None:
             yield action
@@ -202,8 +208,8 @@ def find_orders(lines: Iterable[str], name: str) -> tuple[Table, Columns]:
         raise TableError(f"{name} is empty.\n{FORMAT_HELP}")
     header = Columns.from_header(table.names)
     if missing := [column for column in COLUMNS if column not in header.indices]:
-        also = ", ".join(map(label, header.unused[:UNUSED_SHOWN])) if header.indices else ""
-        remedy = f": rename one of these: {also}" if also else ""
+        unused = ", ".join(map(label, header.unused[:UNUSED_SHOWN])) if header.indices else ""
+        remedy = f": rename one of these: {unused}" if unused else ""
         reason = f"there is no column {', '.join(missing)}{remedy}.\n{FORMAT_HELP}"
         raise table.error(table.header_line, reason)
     if header.conflict:
@@ -214,7 +220,9 @@ def find_orders(lines: Iterable[str], name: str) -> tuple[Table, Columns]:
 def check_order(table: Table, actions: Sequence[Action]) -> None:
     """Refuse a file that lists the newest order first: its cancels would precede their orders."""
     steps = [later.time_ns - earlier.time_ns for earlier, later in pairwise(actions)]
-    if sum(step < 0 for step in steps) > 1 and not any(step > 0 for step in steps):
+    steps_back = sum(step < 0 for step in steps)
+    ever_advances = any(step > 0 for step in steps)
+    if steps_back > 1 and not ever_advances:
         raise table.error(
             table.header_line + 1, "the newest order comes first: sort the rows by time"
         )
@@ -227,7 +235,9 @@ class RowReader:
     table: Table
     columns: Columns
     sign: DecimalSign | None = None
+    """The decimal separator, or None if the first rows do not show it."""
     date_order: DateOrder | None = None
+    """Whether dates begin with the day or the month, or None if the first rows do not show it."""
     time_unit_ns: int | None = None
     """The nanoseconds in the unit that the time column's name gives, or None if it gives none."""
     price_unit: int | None = None
@@ -242,36 +252,42 @@ class RowReader:
     def detect_notation(self, rows: list[tuple[int, list[str]]]) -> None:
         """Detect the notation of numbers, prices and dates."""
         indices = self.columns.indices
-        values = {
+        texts_by_column = {
             column: [row[index] for _, row in rows if len(row) > index and row[index]]
             for column, index in indices.items()
             if column in ("time_ns", "price", "quantity")
         }
-        for text in chain(*values.values()):
+        # The first value that shows a notation decides, here and for the dates below.
+        for text in chain(*texts_by_column.values()):
             self.sign = self.sign or decimal_sign(text.strip(cells.CURRENCIES))
         if self.sign is None and self.table.separator == ",":
             self.sign = "."
-        at = indices["time_ns"] if self.columns.date is None else self.columns.date
-        self.date_order = DATE_ORDERS.get(unit_in(self.columns.names[at]))
-        for text in (row[at] for _, row in rows if len(row) > at):
+        date_index = indices["time_ns"] if self.columns.date is None else self.columns.date
+        self.date_order = DATE_ORDERS.get(unit_in(self.columns.names[date_index]))
+        for text in (row[date_index] for _, row in rows if len(row) > date_index):
             self.date_order = self.date_order or date_order(text)
         self.time_unit_ns = cells.TIME_UNITS_NS.get(self.columns.unit("time_ns"))
         self.price_unit = cells.PRICE_UNITS.get(self.columns.unit("price"))
         if self.price_unit is None:
-            self.find_price_unit(values["price"])
+            self.find_price_unit(texts_by_column["price"])
 
     def find_price_unit(self, values: list[str]) -> None:
-        """Find the unit of the prices. If any price has decimals, all are in currency units."""
-        fractions = [
+        """Find the unit of the prices, from samples such as these:
+
+        150.33     currency units, if any sample has such decimals
+        150.00     currency units, but ambiguous in leftfold's own format
+        1503300    1/10,000 in leftfold's own format, and otherwise ambiguous
+        """
+        with_decimals = [
             text for text in values if "." in text or "," in text if self._fraction(text) != "none"
         ]
-        if any(self._fraction(text) == "some" for text in fractions):
+        if any(self._fraction(text) == "some" for text in with_decimals):
             self.price_unit = 10_000
         elif re.sub(r"[\W_]+", "", self.columns.name("time_ns")).casefold() == "timens":
             # A column called time_ns suggests leftfold's own format, whose prices are integers in
             # 1/10,000. But 1503300.00 could also be in currency units, so that stays ambiguous.
-            self.price_unit = None if fractions else 1
-        elif fractions:
+            self.price_unit = None if with_decimals else 1
+        elif with_decimals:
             self.price_unit = 10_000
         self.first_price = next((text for text in values if text not in ("", "0")), "")
 
@@ -297,22 +313,24 @@ class RowReader:
             if len(row) < len(self.columns.names):
                 row = row + [""] * (len(self.columns.names) - len(row))
             elif len(row) > len(self.columns.names):
-                self.table.fitted(number, [*row])
+                self.table.fitted(number, [*row])  # This raises unless the extra cells are empty.
             time_ns = self.time_ns(row[indices["time_ns"]], row)
             column = "symbol"
             text = row[indices["symbol"]]
             symbol = self.symbols.get(text) or self.symbol(text)
             column = "order_id"
             text = row[indices["order_id"]]
-            plain = text.isascii() and text.isdigit() and len(text) < 19
-            order_id = int(text) if plain else cells.order_id(text, self.sign)
+            is_plain_integer = text.isascii() and text.isdigit() and len(text) < 19
+            order_id = int(text) if is_plain_integer else cells.order_id(text, self.sign)
             column = "action"
-            kind = ACTIONS.get(text := row[indices["action"]]) or cells.action(text)
+            text = row[indices["action"]]
+            kind = ACTIONS.get(text) or cells.action(text)
             if self.columns.order_type is not None and kind == "add":
                 column = "order type"
                 kind = self.order_type(row[self.columns.order_type])
             column = "side"
-            side = SIDES.get(text := row[indices["side"]]) or cells.side(text)
+            text = row[indices["side"]]
+            side = SIDES.get(text) or cells.side(text)
             column = "price"
             price = self.price(row[indices["price"]]) if kind == "add" else 0
             column = "quantity"
@@ -336,13 +354,14 @@ class RowReader:
             return int(text)
         if not text:
             raise CellError("the time is missing")
+        # An error may advise renaming the column to this name with a suffix, as in `time_ms`.
         name = re.sub(r"\W+", "_", self.columns.name("time_ns")).strip("_").casefold()[:20]
-        date = self.columns.date
+        date_index = self.columns.date
         value = cells.time_ns(text, self.sign, self.time_unit_ns, self.date_order, name)
         # A value of a day or more already includes its date.
-        if date is None or value >= cells.DAY_NS:
+        if date_index is None or value >= cells.DAY_NS:
             return value
-        return value + cells.days(row[date], self.date_order, "date") * cells.DAY_NS
+        return value + cells.days(row[date_index], self.date_order, "date") * cells.DAY_NS
 
     def symbol(self, text: str) -> str:
         """Normalize a symbol. Two spellings that differ only in case are refused."""

@@ -123,7 +123,7 @@ def parse_pitch(
     open_orders = OpenOrders()
     now_ns = 0
     for number, text in enumerate(lines, 1):
-        line = text if text[:1] == "S" else f"S{text}" if text[:1].isdigit() else text
+        line = f"S{text}" if text[:1].isdigit() else text  # Supply the optional S.
         kind = line[9:10]
         pattern = PATTERNS.get(kind, OTHER)
         match = pattern.match(line)
@@ -151,10 +151,9 @@ def parse_pitch(
         if kind in ("A", "d"):
             counts.adds += 1
             symbol, shares, price = match[5].strip(), int(match[4]), int(match[6])
-            if order_id in open_orders.orders or not (symbol and shares and price):
-                raise refused_add(
-                    SourceLine(name, number, text), match, order_id in open_orders.orders
-                )
+            is_open = order_id in open_orders.orders
+            if is_open or not (symbol and shares and price):
+                raise refused_add(SourceLine(name, number, text), match, is_open)
             side: Side = "buy" if match[3] == "B" else "sell"
             open_orders.add(order_id, OpenOrder(symbol, side, shares))
             yield Action(now_ns, symbol, order_id, "add", side, price, shares)
@@ -172,7 +171,8 @@ def parse_pitch(
             yield Action(now_ns, order.symbol, int(match[4], 36), "market", taker, 0, shares)
             continue
         counts.cancels += 1
-        counts.cancels_full += not order.quantity
+        if not order.quantity:
+            counts.cancels_full += 1
         change: Kind = "reduce" if order.quantity else "cancel"
         yield Action(now_ns, order.symbol, order_id, change, order.side, 0, shares)
 
@@ -194,7 +194,8 @@ class SourceLine:
 
     def error(self, column: int, reason: str) -> FlowError:
         """Make an error for this line; `column` counts from 1 in a line that begins with S."""
-        column -= self.text[:1].isdigit()
+        if self.text[:1].isdigit():  # The file's line lacks the S.
+            column -= 1
         return FlowError(f"{self.name}, line {self.number}, column {column}: {reason}")
 
 
@@ -219,7 +220,10 @@ def explain(source: SourceLine, line: str) -> FlowError:
 
 
 def refused_add(source: SourceLine, match: re.Match[str], is_open: bool) -> FlowError:
-    """Make the error for an invalid add. Reusing the id of an order that is gone is allowed."""
+    """Make the error for an invalid add. Reusing the id of an order that is gone is allowed.
+
+    The order id begins in column 11, the shares in column 24, and the symbol in column 30.
+    """
     if is_open:
         return source.error(11, f"order id {match[2]} is already in the book")
     if not match[5].strip():

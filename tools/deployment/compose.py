@@ -47,9 +47,8 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
     files = deployment.container_files(
         "/backups", certificate, authority="tls/ca.pem", tokens="access/tokens"
     )
-    if (
-        deployment.site
-    ):  # Without a site, the web servers speak plain HTTP to the operator's own proxy.
+    # Without a site, the web servers speak plain HTTP to the operator's own proxy.
+    if deployment.site:
         files |= _nginx_files(deployment)
     return files | {"compose.yaml": compose, RELEASE_SCRIPT: deployment.fill("compose-release.sh")}
 
@@ -75,7 +74,7 @@ def _routes(deployment: Deployment, host: str) -> str:
 def _replica(deployment: Deployment, host: str, folder: Path) -> str:
     number = deployment.all_hosts.index(host)
     options: dict[str, object] = {}
-    if number == 0:
+    if number == 0:  # Only the first replica's service builds the image.
         options["build"] = {
             "context": os.path.relpath(".", folder),
             "dockerfile": os.path.relpath(folder / "Containerfile"),

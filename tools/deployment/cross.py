@@ -100,8 +100,10 @@ def fetch_headers(target: Target, folder: Path) -> Path | None:
     """
     python = fetch_python(target, folder, version=f"<={PYTHON}.999")
     if python is not None:
-        own, others = sysconfig.get_path("include"), shutil.ignore_patterns("pyconfig.h")
-        shutil.copytree(own, headers_of(python), ignore=others, dirs_exist_ok=True)
+        # Replace all other headers with those of the Python that runs this program.
+        own_headers = sysconfig.get_path("include")
+        pyconfig = shutil.ignore_patterns("pyconfig.h")
+        shutil.copytree(own_headers, headers_of(python), ignore=pyconfig, dirs_exist_ok=True)
     return python
 
 

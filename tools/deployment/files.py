@@ -140,12 +140,17 @@ class Deployment:
 
     def container_files(self, backups: str, certificate: str = "", **paths: str) -> dict[str, str]:
         """Return the files that build the image, and the leftfold.toml that all containers
-        share."""
+        share.
+
+        `backups` is the default folder for backups, and `certificate` is as in `Service.section`.
+        `paths` may give the `authority` and the `tokens` of `settings`.
+        """
         if self.backup.startswith("/"):
             raise OperatorError(
                 f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or "
                 f"--backup beside-data for {backups}."
             )
+        # The Containerfile works as it is, so it has defaults to replace instead of placeholders.
         extras = self.requirement.removeprefix("leftfold")
         files = {
             name: (HERE / name).read_text().replace(f"[{EXTRAS}]", extras)
@@ -157,14 +162,14 @@ class Deployment:
         files["Containerfile"] = files["Containerfile"].replace(
             f"python:{IMAGE_PYTHON}", f"python:{_project_python()}"
         )
-        named = [path for service in self.services for path in service.files]
-        admitted = included([self.wheels, *named, *self.data_files])
-        files["Containerfile.dockerignore"] = admitted + files["Containerfile.dockerignore"]
+        service_files = [path for service in self.services for path in service.files]
+        include_rules = included([self.wheels, *service_files, *self.data_files])
+        files["Containerfile.dockerignore"] = include_rules + files["Containerfile.dockerignore"]
         settings = self.settings("/data/replica", backups, FROM_ENVIRONMENT, JOINING, **paths)
-        secrets = os.path.dirname(paths.get("tokens", ""))
+        secrets_folder = os.path.dirname(paths.get("tokens", ""))
         for service in self.services:
             settings += service.section(
-                "/app", "/data", secrets=secrets, certificate=certificate, in_container=True
+                "/app", "/data", secrets=secrets_folder, certificate=certificate, in_container=True
             )
         return files | {"leftfold.toml": settings}
 
@@ -238,9 +243,8 @@ def _toml_pair(name: str, value: object) -> str:
 
 def _toml(value: object) -> str:
     if isinstance(value, dict):
-        return (
-            "{" + ", ".join(_toml_pair(*pair) for pair in cast(dict[str, Any], value).items()) + "}"
-        )
+        pairs = (_toml_pair(name, item) for name, item in cast(dict[str, Any], value).items())
+        return "{" + ", ".join(pairs) + "}"
     if isinstance(value, list):
         return f"[{', '.join(map(_toml, cast(list[Any], value)))}]"
     return repr(value) if isinstance(value, float) else json.dumps(value, ensure_ascii=False)

@@ -78,6 +78,8 @@ def _require_current_lock() -> None:
     overrides = _declared().get("tool", {}).get("uv", {}).get("override-dependencies", [])
     exempt = {"leftfold", *(_name_in(each) for each in overrides if isinstance(each, str))}
     requirements: list[str] = []
+    # A package with a folder is a member of the workspace. Its requirements are checked, but a
+    # requirement that names another member is not.
     for package in tomllib.loads(UV_LOCK.read_text("utf-8")).get("package", []):
         if folder := package["source"].get("editable") or package["source"].get("virtual"):
             exempt.add(package["name"])
@@ -85,7 +87,7 @@ def _require_current_lock() -> None:
     # Leave out requirements with a URL, which pip would download even in a dry run.
     wanted = [each for each in requirements if "@" not in each and _name_in(each) not in exempt]
     try:
-        if wanted:
+        if wanted:  # Without an index, this succeeds only if the installed packages suffice.
             _pip("--quiet", "--dry-run", "--no-index", "--no-deps", *wanted)
     except SystemExit:
         raise SystemExit(f"{UV_LOCK} does not match {PYPROJECT}: run `uv lock`.") from None

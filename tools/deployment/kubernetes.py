@@ -92,6 +92,7 @@ def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict
 
 
 def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) -> str:
+    """Return the YAML of the replicas' StatefulSet."""
     state_mib = 1024 * deployment.run_settings["memory-max-gib"]
     memory_mib = ceil(STATE_COPIES * state_mib) + OTHER_PROCESSES_MIB
     mirror = deployment.fill("kubernetes-mirror.yaml", image=image, memory=f"{memory_mib}Mi")
@@ -116,6 +117,7 @@ def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) ->
 
 
 def _secrets(deployment: Deployment) -> str:
+    """Return the YAML that makes Kustomize generate each Secret from its files."""
     name = deployment.name
     keys = [f"{host}.{kind}" for host in deployment.all_hosts for kind in ("pem", "key")]
     secrets = {name: ["ca.pem", "tokens"], f"{name}-keys": keys}

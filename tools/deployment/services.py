@@ -49,9 +49,9 @@ class Service:
         the file of FIX members. `certificate` is the path of the machine's certificate and key,
         without .pem and .key.
         """
-        own = self._own(app_directory, writable, secrets)
+        other_settings = self._other_settings(app_directory, writable, secrets)
         listening = self._listening(certificate, in_container)
-        return "\n".join([f"\n[{self.name}]", *listening, *own, ""])
+        return "\n".join([f"\n[{self.name}]", *listening, *other_settings, ""])
 
     def adding(self, name: str, values: Sequence[str]) -> Service:
         """Return a copy of this service, with more values in the list of one setting."""
@@ -103,7 +103,7 @@ class Service:
             yield 'host = "127.0.0.1"'
         yield self.advice
 
-    def _own(self, app_directory: str, writable: str, secrets: str) -> Iterator[str]:
+    def _other_settings(self, app_directory: str, writable: str, secrets: str) -> Iterator[str]:
         """Yield the lines for all settings but those of `_listening`: first the file of secrets
         that the operator has to provide, and then the project's settings, with their paths
         adjusted.

@@ -89,6 +89,7 @@ def foreign_modules(wheel: Path, target: cross.Target) -> list[str]:
 
 def publish(tools: Path, wheel: Path, folder: Path) -> Path:
     """Copy a wheel into the folder; one for Linux gets its final tag, and its dependencies."""
+    # `build` has named the wheel's folder after its platform, as in linux_x86_64.
     system, _, machine = wheel.parent.name.partition("_")
     if system == "linux":
         wheel = repair(tools, wheel.parent)
@@ -119,13 +120,19 @@ def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
     if glibc := re.search(r"manylinux_2_(\d+)", wheel.name):
         tags += [f"manylinux_2_{minor}_{machine}" for minor in range(int(glibc[1]), 16, -1)]
         tags.append(f"manylinux2014_{machine}")
+    platforms = [f"--platform={tag}" for tag in tags]
     download = [
-        *(tools / "pip", "download", "--only-binary=:all:", "--dest", wheel.parent),
-        *(f"--platform={tag}" for tag in tags),
+        tools / "pip",
+        "download",
+        "--only-binary=:all:",
+        "--dest",
+        wheel.parent,
+        *platforms,
     ]
     needed = requirements()
     (compiled,) = (line for line in needed if line.startswith(COMPILED))
     run(*download, *(line for line in needed if line != compiled))
+    # A wheel of COMPILED may have been published by now. It is built only if the download fails.
     if subprocess.run([*download, compiled], capture_output=True, check=False).returncode:
         compile_dependency(tools, compiled, machine, wheel.parent)
 

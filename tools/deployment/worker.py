@@ -58,6 +58,7 @@ def worker_for(
     unmarked = [
         cls for id, cls in loaded.messages.items() if is_effect(cls) and id not in functions
     ]
+    # A Webhook needs no @runs function, since the worker has a built-in one.
     if names := ", ".join(cls.__name__ for cls in unmarked if cls is not Webhook):
         warn(f"No worker runs {names}: name the modules with @runs functions in --worker-module.")
     sends_webhooks = Webhook in unmarked

@@ -96,13 +96,15 @@ class StepBatch:
     def merged(self, of_commands: Iterable[Any], of_others: Iterable[Any]) -> list[Any]:
         """Merge the values for the commands and for the other steps into one column, in log
         order."""
-        column, rest, taken = list[Any](), iter(of_commands), 0
+        column = list[Any]()
+        command_values = iter(of_commands)
+        commands_taken = 0
         for other, value in zip(self.others, of_others, strict=True):
-            if other.after > taken:
-                column += islice(rest, other.after - taken)
-                taken = other.after
+            if other.after > commands_taken:
+                column += islice(command_values, other.after - commands_taken)
+                commands_taken = other.after
             column.append(value)
-        column += islice(rest, len(self.commands.kind) - taken)
+        column += islice(command_values, len(self.commands.kind) - commands_taken)
         return column
 
     def by_route(self, app: App, read: Callable[[Route], T]) -> list[T]:
@@ -121,7 +123,7 @@ class StepBatch:
 
 def id_of(kind: int) -> int:
     """Return the message id within a value of the column `kind`."""
-    return kind & (1 << VERSION_SHIFT) - 1
+    return kind & ((1 << VERSION_SHIFT) - 1)
 
 
 def key_texts(actor: ActorType, keys: Sequence[bytes]) -> Iterable[str]:
@@ -150,5 +152,6 @@ def by_group(
     members = defaultdict[int, list[Any]](list)
     # Append each value to the list of its group, without a loop in Python.
     deque(map(list[Any].append, map(members.__getitem__, groups), values), maxlen=0)
-    converted = {group: iter(convert(group, some)) for group, some in members.items()}
+    converted = {group: iter(convert(group, of_group)) for group, of_group in members.items()}
+    # Restore the order: for each position, take the next converted value of its group.
     return list(map(next, map(converted.__getitem__, groups)))

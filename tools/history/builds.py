@@ -17,6 +17,10 @@ snapshot's table of ids is valid for all entries before it, and later builds onl
 There are two ways to use `Builds`. A replay passes `app` and `load` to its machine, which finds the
 changes of the build in the entries that it applies. A tool that only decodes entries calls `at`,
 which needs the list of `activations` from `find_activations`.
+
+`builds_of` and `builds_for_replay` create a `Builds`. Most of the other functions read the build
+records, without importing any code. A record is in the entry that activates its build, and in each
+snapshot that is taken under that build.
 """
 
 import sys
@@ -138,10 +142,11 @@ class Builds:
                 del self._apps[next(iter(self._apps))]
             try:
                 app = self.app_of(record)
+                # `app.ids` is empty unless the App has names to which the log assigns ids.
                 if app.ids and self.only is None:
                     # The snapshot's table is enough if it has every name. Finding the full table
                     # imports builds.
-                    table = self.stored_ids[1]
+                    _, table = self.stored_ids
                     if not app.ids.keys() <= table.keys():
                         table = self.ids()
                     # `ids` may have loaded other builds, so load this one again.
@@ -161,21 +166,27 @@ class Builds:
         Only a replay can tell whether the replicas refused a build, and this replays nothing. So a
         refused build that is still in `activations` gets its ids too.
         """
-        stored, table = self.stored_ids
-        previous: list[Claim] = []
-        records = [record for index, record in self.activations if index > stored]
-        if records and stored:
-            records.insert(0, self.record_at(stored))
+        # Repeat the assignment of ids for each build in turn. A build's *claims* are the names for
+        # which it needs ids. `assign` also takes those of the build before, so the snapshot's own
+        # build comes first.
+        snapshot_index, table = self.stored_ids
+        previous_claims: list[Claim] = []
+        records = [record for index, record in self.activations if index > snapshot_index]
+        if records and snapshot_index:
+            records.insert(0, self.record_at(snapshot_index))
         for record in records:
             with suppress(OperatorError, DefinitionError):  # The replicas could not use it either.
                 claims = self.app_of(record).claims
-                table, previous = assign(table, claims, previous), claims
+                table, previous_claims = assign(table, claims, previous_claims), claims
         return table
 
     def record_at(self, index: int) -> BuildRecord:
         """Return the build that is active at entry `index`."""
-        at = bisect_right(self.activations, index, key=lambda known: known[0])
-        return self.activations[at - 1][1] if at else self.start
+        activated = bisect_right(self.activations, index, key=lambda activation: activation[0])
+        if not activated:
+            return self.start
+        _, record = self.activations[activated - 1]
+        return record
 
     def apps(self) -> Iterator[App]:
         """Yield the Apps of all builds that the log names, the newest first."""
@@ -238,7 +249,7 @@ def builds_of(
     if name is not None:
         with code_of_a_log():
             app = load_app(name, sources)
-        if app.ids:
+        if app.ids:  # The app needs the log's ids, and only the log's own builds can supply them.
             logged = builds_of(history, None, sources, local_name=name)
             table = logged.ids()
             app = _numbered(logged.local_app, table)
@@ -253,18 +264,26 @@ def builds_for_replay(
     history: History, sources: Path = Path("."), *, local_name: str | None = None
 ) -> Builds:
     """Select the builds as `builds_of` does, but without `find_activations`. A machine needs no
-    more, since it learns of each build from the entry that activates it."""
-    # `oldest` is the build under which the log begins. `first` is the oldest record that has
-    # sources, or else the oldest record, or None if the log has no records.
-    oldest, _ = _at_log_start(history)
+    more, since it learns of each build from the entry that activates it.
+
+    The work is to choose the build with which the replay starts. Logs of older releases of leftfold
+    make that harder: they may name a build (a `Build`) without having a record of it (a
+    `BuildRecord`), or have a record without sources.
+    """
+    # `initial_build` is the build under which the log begins. `first_record` is the oldest record
+    # that has sources, or else the oldest record, or None if the log has no records.
+    initial_build, _ = _at_log_start(history)
     with_sources = (record for record in _recorded(history) if record.sources)
-    first = next(chain(with_sources, _recorded(history)), None)
+    first_record = next(chain(with_sources, _recorded(history)), None)
     app_name = local_name or history.identity.app
-    if first is None:
+    # `code_of_a_log` turns off the checks that could refuse code which an older release accepted.
+    if first_record is None:
+        # Without records, the local app replays everything, unless the log is from leftfold's first
+        # release and the loader can reconstruct the sources of its build.
         with code_of_a_log():
             app = load_app(app_name, sources)
             loader = BuildLoader(app, NO_BUILD, sources.resolve(), app_name)
-            start = loader.first_record(oldest)
+            start = loader.first_record(initial_build)
             return Builds(app) if start is None else Builds(None, loader, start=start)
     missing = ""
     try:
@@ -273,17 +292,21 @@ def builds_for_replay(
                 load_app(app_name, sources), app_name, sources.resolve(), tried=False
             )
     except OperatorError as error:
-        if local_name is not None or not first.sources:
+        if local_name is not None or not first_record.sources:
             raise
         missing = str(error)
         # The local app is missing. With NO_BUILD as the offered build, no record matches it, so the
         # loader never needs that App.
         loader = BuildLoader(cast(App, None), NO_BUILD, sources.resolve())
-    start = first
-    if oldest and not missing and not oldest.is_same_as(Build.read(first.names)):
+    start = first_record
+    if (
+        initial_build
+        and not missing
+        and not initial_build.is_same_as(Build.read(first_record.names))
+    ):
         # The log begins under another build, whose sources it lacks. They can be reconstructed if
         # leftfold's first release named that build. Otherwise the local app stands in for it.
-        start = loader.first_record(oldest) or loader.offered
+        start = loader.first_record(initial_build) or loader.offered
     return Builds(None, loader, missing, start)
 
 
@@ -293,8 +316,9 @@ def recorded_builds(history: History) -> list[BuildRecord]:
 
 
 def _recorded(history: History) -> Iterator[BuildRecord]:
-    oldest = _at_log_start(history)[1].active
-    for body in chain([oldest], (body for _, body in _whole_build_entries(history))):
+    _, in_snapshot = _at_log_start(history)
+    in_entries = (body for _, body in _whole_build_entries(history))
+    for body in chain([in_snapshot.active], in_entries):
         if (record := BuildRecord.read(body)) is not None:
             yield record
 
@@ -377,9 +401,11 @@ def newest_stored(
             continue
         with suppress(OperatorError):
             content = snapshot_content(file, history.identity, index)
+            # If a snapshot says anything about builds, that comes first.
             kind, _, payload = next(snapshot_format.split(content))
-            is_build = kind == snapshot_format.Kind.BUILD
-            return index, snapshot_format.decode_builds(payload) if is_build else None
+            if kind != snapshot_format.Kind.BUILD:
+                return index, None
+            return index, snapshot_format.decode_builds(payload)
     return 0, None
 
 
@@ -401,17 +427,19 @@ def with_repeated_upgrades(
         history = open_history(directory)
     except OperatorError:  # The replica will report the problem itself.
         return skips
-    last = history.last if is_alone else history.log_index.commit
-    new = set(skips) - set(history.skips)
-    skipped: set[str] = set()
-    extended = dict.fromkeys(skips)
+    last_safe_index = history.last if is_alone else history.log_index.commit
+    new_skips = set(skips) - set(history.skips)
+    skipped_builds: set[str] = set()
+    all_skips = dict.fromkeys(skips)
     for entry, body in history.build_entries():
         record = BuildRecord.read(bytes(body))
-        if record is not None and (entry.index, 0) in new:
-            skipped.add(record.names)
-        elif record is not None and record.names in skipped and entry.index <= last:
-            extended[entry.index, 0] = None
-    return tuple(extended)
+        if record is None:
+            continue
+        if (entry.index, 0) in new_skips:
+            skipped_builds.add(record.names)
+        elif record.names in skipped_builds and entry.index <= last_safe_index:
+            all_skips[entry.index, 0] = None
+    return tuple(all_skips)
 
 
 def _at_log_start(history: History) -> tuple[Build, snapshot_format.Builds]:
@@ -427,8 +455,10 @@ def _at_log_start(history: History) -> tuple[Build, snapshot_format.Builds]:
             build = Build.read(read_header(file.stable_path).build)
         except OperatorError:  # The snapshot is damaged, so a replay uses the next one.
             continue
-        is_build = kind == snapshot_format.Kind.BUILD
-        return build, snapshot_format.decode_builds(payload) if is_build else no_builds
+        if kind != snapshot_format.Kind.BUILD:
+            return build, no_builds
+        return build, snapshot_format.decode_builds(payload)
+    # No snapshot precedes the log, so the first entry that names a build is taken instead.
     _, body = next(history.build_entries(), (None, b""))
     return Build.read(body), no_builds
 
@@ -451,16 +481,16 @@ def named_builds(
     state.withdrawn_build = stored.withdrawn
     state.previous_code = stored.previous_code
     machine = Machine(App(actors=[_Placeholder]), state=state)
-    unchanged = set(ignored)
+    ignored_indexes = set(ignored)
     for position in history.skips:
         machine.skip(*position)
     activations: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:
         activations.append((start or history.first, machine.build))
     for entry, body in _whole_build_entries(history):
-        if entry.index <= start or entry.index in unchanged:
+        if entry.index <= start or entry.index in ignored_indexes:
             continue
-        state.index = entry.index - 1
+        state.index = entry.index - 1  # Pretend that the entries in between have been applied.
         machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
         if machine.build is not None and (not activations or activations[-1][1] != machine.build):
             activations.append((entry.index, machine.build))

@@ -48,6 +48,8 @@ class Replay(Machine):
     """Whether what handlers log or trace is shown again during a replay."""
     _history: History
     _digests: ReplayDigests
+    """The check itself. Its `before` compares the digest that an entry records with the replay's
+    own, and its `after` remembers the replay's digest after an entry."""
     _checked: int
     """The last entry that `_digests` has seen."""
     _before_cut: str | None
@@ -130,15 +132,17 @@ class Replay(Machine):
         """Return the difference that the recorded digests reveal up to the entry `index`, or ""."""
         if self._checked != self.state.index:
             self._resume()
+        # No witness is needed if a difference is known already, or if the digests agree that far.
         if self._digests.verdict.is_wrong or self._digests.agreed >= index:
             return self.known_difference
         witness = self._witness_of(index)
         if witness is None:
             return self.known_difference
-        entry, covered = witness
-        if covered > self.state.index:
-            return self._difference_in_fork(covered, entry)
-        self._digests.before(entry)
+        witness_entry, witnessed_index = witness
+        if witnessed_index > self.state.index:
+            return self._difference_in_fork(witnessed_index, witness_entry)
+        # This machine has passed the witnessed entry, so its digest can be compared at once.
+        self._digests.before(witness_entry)
         return self.known_difference
 
     def _witness_of(self, index: int) -> tuple[EntryHeader, int] | None:
@@ -150,12 +154,13 @@ class Replay(Machine):
         """
         history, witness = self._history, None
         for entry, _ in history.entries(self.state.index + 1, index + DISTANCE_MAX):
-            # An entry's note has the digest of the entry `distance` before it, or none if that is
-            # 0.
+            # An entry's note has the digest of the entry that lies `distance` entries before it. A
+            # distance of 0 means that the note has no digest.
             distance, _ = read_outputs_note(entry.note)
             if distance:
-                witness = entry, entry.index - distance
-                if witness[1] >= index:
+                witnessed_index = entry.index - distance
+                witness = entry, witnessed_index
+                if witnessed_index >= index:
                     break
             # The replica has also recorded some digests beside the log. Such an entry is its own
             # witness.
@@ -171,8 +176,9 @@ class Replay(Machine):
         one of them may be a command in which a replica is stuck.
         """
         reading, writing = os.pipe()
-        parent, child = os.getpid(), os.fork()
-        if not child:
+        parent = os.getpid()
+        child = os.fork()
+        if child == 0:
             self._report_from_fork(parent, last, witness, writing)
         os.close(writing)
         with open(reading, "rb") as pipe:
@@ -184,14 +190,16 @@ class Replay(Machine):
     def _report_from_fork(
         self, parent: int, last: int, witness: EntryHeader, pipe: int
     ) -> NoReturn:
+        """Do the fork's part of `_difference_in_fork`: replay, write the result, and exit."""
         try:
             die_with_parent(parent)
             sys.settrace(None)
             silence = os.open(os.devnull, os.O_WRONLY)
             for descriptor in (1, 2):  # Handlers may print.
                 os.dup2(silence, descriptor)
-            # This machine has no watch: the caller's watch belongs to its own replay, and may raise
-            # to stop it.
+            # Continue the same state in a new machine, which has no *watch*: a function that is
+            # called before each command. The caller's watch is meant for its own replay, and may
+            # raise to stop it.
             ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self.load)
             ahead.take_check_of(self)
             ahead.failures.recent.update(self.failures.recent)

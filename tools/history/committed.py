@@ -40,13 +40,15 @@ def progress_of(directory: Path) -> Progress | None:
     if not is_running(directory):
         return None
     health, address = health_of(directory), address_of(directory)
+    # The log of a leader, or of a replica without peers, has every acknowledged entry.
     if health.is_leader or not StartOptions.load(directory).peer_address:
         return Progress()
     if not health.is_serving or address is None:
         return Progress(doubt=f"it is not serving ({health.description})")
     use_credentials_of(directory)
     try:
-        return Progress(find_leader([address])[1]["commit"])
+        _, leader_reply = find_leader([address])
+        return Progress(leader_reply["commit"])
     except OperatorError as error:
         return Progress(doubt=f"its leader could not be asked ({str(error).rstrip('.')})")
 

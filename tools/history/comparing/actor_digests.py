@@ -19,6 +19,7 @@ from ....actors.table import Table
 Actor = tuple[int, bytes]
 """The id of an actor's type, and its key."""
 BATCH_ACTORS = 64
+"""How many actors `digest_of_all` encodes with one call."""
 DIGEST_BYTES = 12
 UNKNOWN = bytes(DIGEST_BYTES)
 """The digest that stands for an actor which must always be described."""
@@ -61,17 +62,17 @@ def digests_of(
             return UNKNOWN
 
     for id, instances in _keyed_tables(machine):
-        chosen = (
-            instances
-            if only is None
-            else {
+        if only is None:
+            chosen = instances
+        else:
+            chosen = {
                 key: instances[key] for type_id, key in only if type_id == id and key in instances
             }
-        )
         keys, digests = [*chosen], [*map(digest, chosen.values())]
-        for at, key in enumerate(keys if quarantined else ()):
-            if (id, key) in quarantined:
-                digests[at] = UNKNOWN
+        if quarantined:  # An actor that is out of service is always described.
+            for at, key in enumerate(keys):
+                if (id, key) in quarantined:
+                    digests[at] = UNKNOWN
         result[type_name(machine, id, by_id)] = Digests(keys, b"".join(digests))
     return result
 
@@ -94,6 +95,7 @@ def digest_of_all(machine: Machine) -> bytes | None:
 
 
 def _keyed_tables(machine: Machine) -> Iterator[tuple[int, Table[bytes, Any]]]:
+    """Yield each actor type's id and actors, without the keyless type of the app's functions."""
     for id in sorted(machine.state.actors):
         if not machine.app.actor_types[id].is_keyless:
             yield id, machine.state.actors[id]
@@ -101,11 +103,16 @@ def _keyed_tables(machine: Machine) -> Iterator[tuple[int, Table[bytes, Any]]]:
 
 def differing(a: dict[str, Digests], b: dict[str, Digests]) -> dict[str, Collection[bytes]]:
     """Return the keys of the actors that one side lacks, or that may differ, by type."""
-    none, result = Digests([], b""), dict[str, Collection[bytes]]()
+    no_actors, result = Digests([], b""), dict[str, Collection[bytes]]()
     for name in a.keys() | b.keys():
-        first, second = a.get(name, none), b.get(name, none)
-        if first != second or UNKNOWN in first.digests:
-            ours, theirs = first.by_key(), second.by_key()
-            changed = [key for key, one in ours.items() if theirs.get(key) != one or one == UNKNOWN]
-            result[name] = [*changed, *(theirs.keys() - ours.keys())]
+        of_a, of_b = a.get(name, no_actors), b.get(name, no_actors)
+        # Usually all digests of a type are equal, and need not be compared one by one.
+        if of_a != of_b or UNKNOWN in of_a.digests:
+            a_by_key, b_by_key = of_a.by_key(), of_b.by_key()
+            changed = [
+                key
+                for key, digest in a_by_key.items()
+                if b_by_key.get(key) != digest or digest == UNKNOWN
+            ]
+            result[name] = [*changed, *(b_by_key.keys() - a_by_key.keys())]
     return result

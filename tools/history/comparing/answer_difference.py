@@ -1,7 +1,9 @@
 """Finds the commands that two builds of an app answer differently.
 
 Both sides replay the same entries, each in its own process (fold_worker.py), and write a line
-for each command and each timer entry that has outputs.
+for each command and each timer entry that has outputs. The outputs are a command's reply and
+events, and the timers and effects that it starts. Together they are its *answer*. A `Line` is one
+command or one output, decoded from JSON into a dict.
 """
 
 import json
@@ -50,13 +52,20 @@ def contrasted(old: list[Line], new: list[Line]) -> tuple[str, str]:
     """Summarize the old and the new outputs of a command. If two summaries would look alike, the
     fields that differ are appended, such as the actor or the audience of an event. An event's
     number is appended only if nothing else tells the summaries apart."""
-    was, now = outputs_text(old), outputs_text(new)
-    for a, b in zip(old, new, strict=False):
-        if output_text(a) == output_text(b):
-            names = [name for name in a | b if repr(a.get(name)) != repr(b.get(name))]
-            for name in (name for name in names if name != "number" or was == now):
-                was, now = f"{was} [{name}={a.get(name)!r}]", f"{now} [{name}={b.get(name)!r}]"
-    return was, now
+    old_text, new_text = outputs_text(old), outputs_text(new)
+    for old_output, new_output in zip(old, new, strict=False):
+        if output_text(old_output) == output_text(new_output):
+            differing_fields = [
+                name
+                for name in old_output | new_output
+                if repr(old_output.get(name)) != repr(new_output.get(name))
+            ]
+            for name in differing_fields:
+                if name == "number" and old_text != new_text:
+                    continue
+                old_text += f" [{name}={old_output.get(name)!r}]"
+                new_text += f" [{name}={new_output.get(name)!r}]"
+    return old_text, new_text
 
 
 def outputs_text(outputs: list[Line]) -> str:
@@ -82,26 +91,25 @@ def read_answers(lines: Iterable[bytes]) -> Iterator[Answer]:
 def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Difference]:
     """Yield the commands whose answers differ, in the order of the log. This merges the two streams
     by position."""
-    answers = old, new
-    # The next answer of each side: the old one first, and then the new one.
-    heads = [next(side, None) for side in answers]
-    while present := [head for head in heads if head is not None]:
-        # A timer may have outputs on only one side.
-        position = min(head.position for head in present)
-        at_position = [head for head in present if head.position == position]
-        was, now = (
-            head.outputs if head is not None and head.position == position else b"[]"
-            for head in heads
-        )
-        if was != now:
-            command = _command_of(at_position[0])
-            has_new_answer = heads[1] in at_position
-            source = _decoded(at_position[-1].command).get(SOURCE) if has_new_answer else None
-            yield Difference(*position, command, _decoded(was), _decoded(now), source)
-        heads = [
-            next(side, None) if head in at_position else head
-            for side, head in zip(answers, heads, strict=True)
-        ]
+    next_old, next_new = next(old, None), next(new, None)
+    while waiting := [answer for answer in (next_old, next_new) if answer is not None]:
+        earliest = min(waiting, key=lambda answer: answer.position)
+        position = earliest.position
+        # A side may have no answer at this position, as when a timer has outputs on only one side.
+        old_answer = next_old if next_old is not None and next_old.position == position else None
+        new_answer = next_new if next_new is not None and next_new.position == position else None
+        old_outputs = b"[]" if old_answer is None else old_answer.outputs
+        new_outputs = b"[]" if new_answer is None else new_answer.outputs
+        if old_outputs != new_outputs:
+            command = _command_of(earliest)
+            source = None if new_answer is None else _decoded(new_answer.command).get(SOURCE)
+            yield Difference(
+                *position, command, _decoded(old_outputs), _decoded(new_outputs), source
+            )
+        if old_answer is not None:
+            next_old = next(old, None)
+        if new_answer is not None:
+            next_new = next(new, None)
 
 
 def unanswered(new: Iterator[Answer]) -> Iterator[Difference]:

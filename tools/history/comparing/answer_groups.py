@@ -4,6 +4,9 @@ A single change in the code can alter the answers to thousands of commands. To k
 short, the commands of one method form a group if the same outputs differ in the same fields. A
 renamed field is no difference, and neither is a new one that holds its default
 (field_alignment.py).
+
+A command and each of its outputs is a `Line`: a dict, decoded from JSON. A *path* names a field
+within an output, such as `Shipped.items[3].price`.
 """
 
 import re
@@ -61,16 +64,16 @@ class AnswerGroups:
         old = self._alignment.aligned([*map(_comparable, difference.old or [])], new)
         if repr(old) == repr(new):
             return False
-        found = [*_differing_places(old, new)]
+        differing = [*_differing_paths(old, new)]
         message = difference.command.get("message") or difference.command["kind"]
-        places = tuple(dict.fromkeys(ITEM.sub("[]", place) for place, _, _ in found))
-        key = message, places, difference.source
+        paths = tuple(dict.fromkeys(ITEM.sub("[]", path) for path, _, _ in differing))
+        key = message, paths, difference.source
         if key not in self._groups and len(self._groups) >= GROUPS_MAX:
             key = message, (), difference.source
         group = self._groups.setdefault(key, AnswerGroup(*key))
         group.count += 1
         if len(group.examples) < EXAMPLES_MAX:
-            group.examples.append(_example(evolve(difference, old=old, new=new), found))
+            group.examples.append(_example(evolve(difference, old=old, new=new), differing))
         return True
 
     def by_size(self) -> list[AnswerGroup]:
@@ -104,16 +107,18 @@ def _name(output: Line) -> str:
     return "reply" if name == "OK" else name
 
 
-def _differing_places(old: list[Line], new: list[Line]) -> Iterator[tuple[str, Any, Any]]:
+def _differing_paths(old: list[Line], new: list[Line]) -> Iterator[tuple[str, Any, Any]]:
     """Yield each path that differs, with its two values. If the old and the new outputs are not of
     the same classes, yield one path that lists the classes of both."""
     old_names, new_names = [*map(_name, old)], [*map(_name, new)]
     if old_names != new_names:
         yield f"{', '.join(old_names)} -> {', '.join(new_names)}", old, new
         return
-    for name, was, now in zip(new_names, old, new, strict=True):
-        for path, a, b in field_differences("", was.get("post", was), now.get("post", now)):
-            yield f"{name}.{path.removeprefix('fields.')}", a, b
+    for name, old_output, new_output in zip(new_names, old, new, strict=True):
+        for path, old_value, new_value in field_differences(
+            "", old_output.get("post", old_output), new_output.get("post", new_output)
+        ):
+            yield f"{name}.{path.removeprefix('fields.')}", old_value, new_value
 
 
 def _example(difference: Difference, found: list[tuple[str, Any, Any]]) -> str:
@@ -122,7 +127,10 @@ def _example(difference: Difference, found: list[tuple[str, Any, Any]]) -> str:
     has_same_classes = [*map(_name, difference.old or [])] == [*map(_name, difference.new)]
     if len(whole) <= LINE_MAX or not has_same_classes:
         return whole
-    parts = [f"{place} was {_value(a)}, would be {_value(b)}" for place, a, b in found[:PLACES_MAX]]
+    parts = [
+        f"{path} was {_value(old_value)}, would be {_value(new_value)}"
+        for path, old_value, new_value in found[:PLACES_MAX]
+    ]
     if len(found) > PLACES_MAX:
         parts.append(f"and {len(found) - PLACES_MAX} more")
     command = _shortened(command_text(difference.command))

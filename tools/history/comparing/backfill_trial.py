@@ -5,6 +5,11 @@ command each, a few at a time. It may have a *final method*, which runs after th
 
 Only the jobs that migrations have started take steps here, as do the jobs that these start in turn.
 No time passes, so no timer fires.
+
+The trial plays the leader's part. It chooses the jobs that are ready, and applies an entry with a
+*batch* of their steps, until no job can go on. When a job ends, its counts are added to its
+`Backfill`. A job's *generation* is 0 if it was running when the trial began, and otherwise one more
+than that of the job which has started it.
 """
 
 from collections.abc import Iterator
@@ -70,17 +75,19 @@ class BackfillTrial:
 
     machine: Machine
     release_index: int
+    """The entry that has activated the release. Jobs from before it belong to earlier releases."""
     sample: int | None
     """How many actors each job may visit; None for all."""
     visits: int = 0
     _backfills: dict[tuple[int, int], Backfill] = Factory(dict[tuple[int, int], Backfill])
-    """By the message ids of the migration and of the command."""
+    """The backfills, by the message ids of their migration and of their command."""
     _running: dict[int, _Followed] = Factory(dict[int, _Followed])
+    """The followed jobs that have not ended, by their ids."""
     _sampled: set[Actor] = Factory(set[Actor])
-    """The actors that some job's sample includes. `_left_out` has those that some job has not
-    visited, because of its sample or because it could not go on. An actor can be in both.
-    """
+    """The actors that some job's sample includes."""
     _left_out: set[Actor] = Factory(set[Actor])
+    """The actors that some job has not visited, because of its sample or because it could not go
+    on. An actor can also be in `_sampled`, for another job."""
 
     def __attrs_post_init__(self) -> None:
         self._follow_new_jobs(generation=0)
@@ -113,11 +120,12 @@ class BackfillTrial:
         machine, state = self.machine, self.machine.state
         while ready := self._ready():
             batch = _batch_of([each.job for each in ready])
-            left = sum(each.job.left for each in ready)
+            left_before = sum(each.job.left for each in ready)
             machine.apply_entry(state.index + 1, state.time_ns, EntryKind.TIME, encode_batch(batch))
-            self.visits += left - sum(each.job.left for each in ready)
+            self.visits += left_before - sum(each.job.left for each in ready)
             self._explain_failures(ready)
-            for id in [id for id in self._running if id not in state.jobs.running]:
+            ended = [id for id in self._running if id not in state.jobs.running]
+            for id in ended:
                 self._count(self._running.pop(id))
             self._follow_new_jobs(ready[0].generation + 1)
             yield
@@ -139,9 +147,11 @@ class BackfillTrial:
         """Return the jobs that may take a step. Only the youngest generation is chosen, so that few
         jobs run at a time."""
         jobs = (self._running.get(job.id) for job in self._waits().ready_jobs())
-        ready = [each for each in jobs if each and each.generation < GENERATIONS_MAX]
-        youngest = max((each.generation for each in ready), default=0)
-        return [each for each in ready if each.generation == youngest]
+        ready = [
+            followed for followed in jobs if followed and followed.generation < GENERATIONS_MAX
+        ]
+        youngest = max((followed.generation for followed in ready), default=0)
+        return [followed for followed in ready if followed.generation == youngest]
 
     def _follow_new_jobs(self, generation: int) -> None:
         """Begin to follow the backfills' jobs that have started since the last call."""
@@ -150,7 +160,9 @@ class BackfillTrial:
                 followed = _Followed(job, generation, self._backfill_of(job))
                 followed.backfill.total += job.total
                 # A job of an earlier release has made some visits already, and those do not count.
-                if position_in(job.id)[0] < self.release_index:
+                # A job's id encodes the position in the log at which the job was started.
+                started_index = position_in(job.id)[0]
+                if started_index < self.release_index:
                     followed.backfill.total -= job.total - job.left
                     followed.done_before = job.done + job.deleted
                     followed.missed_before = job.failed + job.rejected
@@ -169,6 +181,7 @@ class BackfillTrial:
 
     def _take_sample(self, job: StoredJob, count: int, backfill: Backfill) -> None:
         """Leave the job only this many actors, spread evenly over old and new ones."""
+        # `waiting` is the job's queue, whose first `taken` actors have been visited already.
         actors = [*job.actors_in(job.waiting)][job.taken :]
         chosen = [actors[at * len(actors) // count] for at in range(count)]
         self._sampled.update(chosen)
@@ -182,7 +195,8 @@ class BackfillTrial:
             runs = (keys[at : at + RUN_KEYS] for at in range(0, len(keys), RUN_KEYS))
             job.waiting += [job.write_run(numbers[type_id], run) for run in runs]
         job.total -= len(actors) - count
-        # Skip the job's final method, which would take the sample for the whole.
+        # The final method (`then`) would assume that all actors were visited. To skip it, mark it
+        # as having run.
         job.then_ran_early = True
         backfill.untried += len(actors) - count
         backfill.untried_since = "--sample leaves them out"
@@ -192,13 +206,16 @@ class BackfillTrial:
     def _explain_failures(self, jobs: list[_Followed]) -> None:
         """Record the explanations of new failures. Call this after each batch, since the machine
         remembers only recent failures."""
-        index, recent = self.machine.state.index, reversed(self.machine.failures.recent.values())
-        failures = takewhile(lambda failure: failure.index == index, recent)
+        index = self.machine.state.index
+        newest_first = reversed(self.machine.failures.recent.values())
+        failures = takewhile(lambda failure: failure.index == index, newest_first)
+        # Look up this batch's failures by the short text that a job stores as a failure's reason.
         by_reason = {shortened(failure.replicated): failure for failure in failures}
         for followed in jobs:
             reasons = [followed.job.then_failure, *(miss.reason for miss in followed.job.misses)]
-            for reason in filter(by_reason.__contains__, reasons):
-                followed.explanations[reason] = _explained(by_reason[reason])
+            for reason in reasons:
+                if reason in by_reason:
+                    followed.explanations[reason] = _explained(by_reason[reason])
 
     def _count(self, followed: _Followed) -> None:
         """Add the results of a job that has ended, or cannot go on, to its backfill."""
@@ -208,7 +225,7 @@ class BackfillTrial:
         if job.then is not None and job.then_failure:
             reason = followed.explanations.get(job.then_failure, job.then_failure)
             backfill.failures.append(f"{self._name_of(job.then)}: {reason}")
-        if job.unvisited:
+        if job.unvisited:  # These actors were still waiting when the job was cancelled.
             backfill.missed += job.left
             backfill.failures.append(f"it was cancelled, with {counted(job.left, 'actor')} left")
         for miss in job.misses:
@@ -234,8 +251,9 @@ def _batch_of(jobs: list[StoredJob]) -> Batch:
     batch: Batch = []
     room = PACE_MAX
     for job in jobs:
-        batch.append((job.id, min(job.steps_left, room)))
-        room -= batch[-1][1]
+        steps = min(job.steps_left, room)
+        batch.append((job.id, steps))
+        room -= steps
         if not room:
             break
     return batch

@@ -73,8 +73,8 @@ def other_build(history: History, app: App, local: Build) -> ForeignEntries | No
     whose sources the log does not have."""
     builds = Builds(app, activations=named_builds(history))
     newest = max(history.snapshots, default=0)
-    build = Build.read(read_header(history.snapshots[newest].stable_path).build if newest else "")
-    # `build` follows the build that wrote the current entry, and `foreign` is the first such build
+    writer = Build.read(read_header(history.snapshots[newest].stable_path).build if newest else "")
+    # `writer` follows the build that wrote the current entry, and `foreign` is the first such build
     # that is not the local one. An empty `Build` is false, and means that none is known. The range
     # `first` to `last` grows until an entry of a second foreign build is met. From then on, foreign
     # entries are only counted, in `more`.
@@ -85,14 +85,15 @@ def other_build(history: History, app: App, local: Build) -> ForeignEntries | No
         if recorded.sources:
             continue
         if entry.kind in BUILD_KINDS:
-            build = build.followed_by(Build.read(recorded.names or body))
-        elif (
-            entry.kind in (EntryKind.COMMANDS, EntryKind.TIME)
-            and build
-            and not build.is_same_as(local)
-        ):
-            if build.is_same_as(foreign or build) and not more:
-                first, last, foreign = first or entry.index, entry.index, build
+            writer = writer.followed_by(Build.read(recorded.names or body))
+            continue
+        runs_handlers = entry.kind in (EntryKind.COMMANDS, EntryKind.TIME)
+        if runs_handlers and writer and not writer.is_same_as(local):
+            is_first_foreign_build = writer.is_same_as(foreign or writer)
+            if is_first_foreign_build and not more:
+                first = first or entry.index
+                last = entry.index
+                foreign = writer
             else:
                 more += 1
     return ForeignEntries(first, last, foreign, more) if foreign else None

@@ -4,6 +4,9 @@ Upcasters, which convert an actor to a newer version of its class, and migration
 millions of actors. To *describe* an actor as JSON costs far more than to encode it. So only the
 first changed actors and the examples are described. The others are counted by comparing their
 encodings.
+
+`survey` runs in the worker that has the state. It chooses the actors to describe, and counts the
+rest. `CountedDifferences` then combines the descriptions and those counts for the report.
 """
 
 import re
@@ -34,6 +37,7 @@ CREATED, DELETED = "(created)", "(deleted)"
 UNKNOWN = b""
 """The encoding that stands for an actor which must be described."""
 TOP_FIELD = re.compile(r"[^.\[ ]*")
+"""The actor's own field at the start of a path, such as `holds` in `holds[3].cents`."""
 
 Encodings = dict[int, dict[bytes, bytes]]
 """The actors' encodings, by type id and key."""
@@ -50,6 +54,7 @@ class Survey:
 
     chosen: list[Actor] = field(factory=list[Actor])
     counts: list[tuple[Change, int]] = field(factory=list[tuple[Change, int]])
+    """Each change, with the number of actors that have it and were not chosen."""
 
 
 @define
@@ -132,40 +137,50 @@ def survey(before: Encodings, after: Encodings, app: App) -> Survey:
     A changed actor is chosen while fewer than DIFFERENCES_MAX are, if one of its fields still needs
     an example, or if its changed fields are unknown. Any other is only counted.
     """
-    chosen, counts, seen = list[Actor](), dict[Change, int](), Counter[Place]()
-    for id, now in sorted(after.items()):
+    chosen: list[Actor] = []
+    counts: dict[Change, int] = {}
+    example_counts = Counter[Place]()  # For each field, how many chosen actors show a change of it.
+    for id, encodings in sorted(after.items()):
         name = app.actor_types[id].name
-        for key, fields in _changed_fields(before.get(id, {}), now):
-            # An actor with this very change was not worth describing, so this one is not either.
-            if (change := (name, fields)) in counts:
+        for key, fields in _changed_fields(before.get(id, {}), encodings):
+            change = name, fields
+            # An earlier actor with this very change was only counted, so this one is too.
+            if change in counts:
                 counts[change] += 1
                 continue
-            places = [(name, each) for each in fields]
-            is_example = any(seen[place] < EXAMPLES_MAX for place in places)
-            if is_example or not places or len(chosen) < DIFFERENCES_MAX:
+            class_fields = [(name, field_name) for field_name in fields]
+            is_needed_as_example = any(
+                example_counts[class_field] < EXAMPLES_MAX for class_field in class_fields
+            )
+            if is_needed_as_example or not class_fields or len(chosen) < DIFFERENCES_MAX:
                 chosen.append((id, key))
-                seen.update(places)
+                example_counts.update(class_fields)
             else:
                 counts[change] = 1
     return Survey(chosen, [*counts.items()])
 
 
 def _changed_fields(
-    was: dict[bytes, bytes], now: dict[bytes, bytes]
+    before: dict[bytes, bytes], after: dict[bytes, bytes]
 ) -> Iterator[tuple[bytes, tuple[str, ...]]]:
     """Yield the key of each actor that may have changed, with the names of its changed fields.
     There are no names if the actor could not be encoded."""
+    # This splits an encoding into its fields, and leaves their values encoded.
     decode = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
-    for key, new in now.items():
-        if (old := was.get(key)) is None:
+    for key, new in after.items():
+        if (old := before.get(key)) is None:
             yield key, (CREATED,)
         elif UNKNOWN in (old, new):
             yield key, ()
         elif old != new:
-            a, b = decode(old), decode(new)
-            if names := [name for name in a | b if a.get(name) != b.get(name)]:
+            old_fields, new_fields = decode(old), decode(new)
+            if names := [
+                name
+                for name in old_fields | new_fields
+                if old_fields.get(name) != new_fields.get(name)
+            ]:
                 yield key, tuple(names)
-    yield from ((key, (DELETED,)) for key in was if key not in now)
+    yield from ((key, (DELETED,)) for key in before if key not in after)
 
 
 @define
@@ -176,15 +191,23 @@ class CountedDifferences(StateDifferences):
     examples: dict[Place, list[Difference]] = field(factory=dict[Place, list[Difference]])
 
     def add(self, a: Line | None, b: Line | None) -> None:
-        """Add one actor whose lines differ. A line is None if that side lacks the actor."""
+        """Add one actor, given its old description `a` and its different new one `b`. A description
+        is None if that side lacks the actor."""
         super().add(a, b)
-        whole = CREATED if a is None else DELETED if b is None else ""
-        firsts: dict[Place, Difference] = {}
-        for each in actor_differences(a, b):
-            firsts.setdefault((each.actor, whole or TOP_FIELD.findall(each.field)[0]), each)
-        for place, first in firsts.items():
-            self.counts[place] += 1
-            if len(examples := self.examples.setdefault(place, [])) < EXAMPLES_MAX:
+        # The actor counts once for each of its fields, however many values differ in that field.
+        first_by_field: dict[Place, Difference] = {}
+        for difference in actor_differences(a, b):
+            if a is None:
+                label = CREATED
+            elif b is None:
+                label = DELETED
+            else:
+                label = TOP_FIELD.findall(difference.field)[0]
+            first_by_field.setdefault((difference.actor, label), difference)
+        for class_field, first in first_by_field.items():
+            self.counts[class_field] += 1
+            examples = self.examples.setdefault(class_field, [])
+            if len(examples) < EXAMPLES_MAX:
                 examples.append(first)
 
     def add_others(self, survey: Survey) -> None:

@@ -3,24 +3,27 @@
 Loading a state is most of a replay's work. So this process loads each state once, and then forks
 for every replay. It checks the app APP in the directory SOURCES against the entries FIRST to LAST
 of the replica in DIRECTORY. worker.py starts it with the arguments `DIRECTORY APP SOURCES FIRST
-LAST CHANNEL...`. Each fork writes its result to a channel of its own:
-
-baseline    a JSON line about the build that is active at LAST; its answers from the state before
-            FIRST on; an empty line, a JSON line with the attributes that its constructors have set,
-            and each actor as APP reads it
-upgraded    the same for APP
-activation  a JSON line with the `Conversion` (change_counts.py) when APP is activated at LAST, and the
-            actors that it has chosen, after the migrations; it alone has the cluster's verdict
-replay      once its stdin is closed, the result of replay_check.py. It runs only if a snapshot lies
-            among the compared entries: otherwise the activation's own replay gives that result
-unmigrated  once it is sent the chosen actors' keys, those actors before and after the upcasters
-
-There is one channel for each, in this order (worker.py).
+LAST CHANNEL...`.
 
 APP is the new code, also called the *local* app. To *activate* a build is to apply the entry that
 makes it the active one. An *upcaster* converts an actor to a later version of its class, and a
-*migration* is a method that runs once after the upcasters. The *chosen* actors are those of the
-changed actors that will be described in full.
+*migration* is a method that runs once after the upcasters. The two may change millions of actors,
+so only a few *chosen* ones are described in full, and the rest are counted.
+
+There are five forks. Each talks to upgrade_check.py through a *channel* of its own, and the
+arguments name the channels in this order:
+
+baseline    Replays FIRST to LAST with the build that is active at LAST. It writes the commands'
+            outputs, and then the actors as APP reads them (`fold_worker.baseline`).
+upgraded    Does the same with APP, so that the two can be compared (`fold_worker.upgraded`).
+activation  Activates APP after LAST, and tries to roll it back. Only this fork finds out whether
+            the cluster would accept APP. It writes a `Conversion` (change_counts.py) as a JSON
+            line, and then the chosen actors as the migrations have left them.
+replay      Checks a replay against what clients received (replay_check.py), once its stdin is
+            closed. It runs only if a snapshot lies among the compared entries. Otherwise the
+            activation's fork passes all of them anyway, and makes that check too.
+unmigrated  Waits for the chosen actors' keys, and writes those actors as they are before and after
+            the upcasters.
 
 The functions that the forks run are generators. So `_activation(...)` does nothing where it is
 called, and runs only in the fork that writes its result.
@@ -81,7 +84,8 @@ from .worker import Forker, never_freed, take_stdin, take_stdout
 
 BASELINE, UPGRADED, ACTIVATION, REPLAY, UNMIGRATED = CHANNELS = range(5)
 COLLECT_OBJECTS = 10_000_000
-"""Converting a state makes millions of objects, and no garbage."""
+"""The garbage collector's threshold. It is high because converting a state makes millions of
+objects, and no garbage."""
 WITHDRAWN = (
     "This build was refused or rolled back earlier, so a restart alone does not activate it: "
     "also run `leftfold upgrade --now`."
@@ -108,12 +112,13 @@ class _Starts:
     def take(self, index: int) -> Replay:
         """Return a machine that can replay up to this index, as `begin` does. Use one that is
         already loaded if possible."""
-        machine, load = self._loaded.pop(self.snapshot_for(index), None), self.builds.load
+        machine = self._loaded.pop(self.snapshot_for(index), None)
+        load_build = self.builds.load
         if machine is None:
-            machine = begin(self.history, self.builds.app, index, load=load)
-        elif load is not None:
+            machine = begin(self.history, self.builds.app, index, load=load_build)
+        elif load_build is not None:
             # Handlers import from the modules of the build that was loaded last.
-            load(machine.build or self.builds.start)
+            load_build(machine.build or self.builds.start)
         return never_freed(machine)
 
     def snapshot_for(self, index: int) -> int:
@@ -147,12 +152,14 @@ def replay_all(history: History, builds: Builds, first: int, last: int, forker: 
 
 
 def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
-    """Replay up to the entry before `first`, and start a fork for each channel."""
+    """Bring the machine `before` to the entry before `first`, and start a fork for each channel."""
     history, builds = starts.history, starts.builds
     starts.load(last)
-    # Without a snapshot among the compared entries, one replay passes all of them, and can also
-    # check them against what clients received.
-    if starts.load(first - 1) == starts.snapshot_for(last):
+    loaded_index = starts.load(first - 1)
+    if loaded_index == starts.snapshot_for(last):
+        # No snapshot lies among the compared entries. So one replay passes all of them, and the
+        # `comparer` checks that replay against what clients received. It begins here, and the
+        # activation's fork finishes it.
         before = starts.take(first - 1)
         comparer = replay_check.Comparer(history, builds, before, last, starts.take)
         comparer.advance_to(first - 1)
@@ -162,7 +169,7 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
         advance_to(before, history, first - 1)
     has_later_snapshot = starts.snapshot_for(last) >= first
     has_later_build = any(index >= first for index, _ in builds.activations)
-    # These two forks need the state at `last`. With None, they start from the later snapshot.
+    # The next two forks need the state at `last`. With None, they start from the later snapshot.
     start = None if has_later_snapshot else before
     forker.fork(UNMIGRATED, _unmigrated(starts, start, last))
     reading, writing = os.pipe()
@@ -173,15 +180,17 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
     with open(reading, "rb") as file:
         # Only a replay shows which of the builds that the log names were refused. So wait until the
         # activation's fork has reached `last`, and reports the active build.
-        if has_later_build and (ending := file.read()):
-            build, ids = msgspec.msgpack.decode(ending)
+        report = file.read() if has_later_build else b""
+        if report:
+            build, ids = msgspec.msgpack.decode(report)
             active = BuildRecord.read(build) if builds.load else active
             before.state.ids = ids | before.state.ids  # The compared entries use these ids.
     arguments = history, builds, before, first, last
-    new, old = Agreement.pair()
-    with new.own, old.own:
-        forker.fork(UPGRADED, fold_worker.upgraded(*arguments, active, new))
-        forker.fork(BASELINE, fold_worker.baseline(*arguments, active, old))
+    # Through this pair of sockets, the last two forks tell each other their results' digests.
+    upgraded_end, baseline_end = Agreement.pair()
+    with upgraded_end.own, baseline_end.own:
+        forker.fork(UPGRADED, fold_worker.upgraded(*arguments, active, upgraded_end))
+        forker.fork(BASELINE, fold_worker.baseline(*arguments, active, baseline_end))
 
 
 def _activation(
@@ -201,28 +210,37 @@ def _activation(
     and its state. The new build is examined next. The rollback is tried last, since it replaces the
     state again.
     """
+    # Reach `last`. Without `builds.load`, the log records no builds, and none can be activated.
     replay = comparer and comparer.finish()
     machine, builds = _at(starts, machine, last), starts.builds
     if pipe is not None:
         with open(pipe, "wb") as file:
             file.write(msgspec.msgpack.encode((machine.state.build, machine.state.ids)))
+
+    # Examine the active build.
     old_schema = full_schema(machine.app)
     # This caches the old build's access rules while its modules are still loaded.
     access_of(machine.app)
     old_app, old_build = machine.app, machine.build
-    old_ids = {name for name, id in machine.state.ids.items() if not is_inverted(machine.state, id)}
+    # The names that have ids in the log, except for migrations that a rollback has undone.
+    old_names = {
+        name for name, id in machine.state.ids.items() if not is_inverted(machine.state, id)
+    }
     is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
-    answers = query_trial.try_active_build(machine) if builds.load else {}
+    old_query_answers = query_trial.try_active_build(machine) if builds.load else {}
     preview = _preview(machine, builds)
+
+    # Activate the new build, and examine it.
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
     conversion.replay = replay
-    migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
+    migrated_lines = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
     is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
     conversion.is_other_code = is_other_code or old_build is None
-    if conversion.is_tried and not conversion.refused:
-        conversion.queries = query_trial.try_new_build(machine, answers)
-    if conversion.is_tried and not conversion.refused and is_other_code:
-        _add_mistakes(conversion, old_app, old_ids, machine)
+    is_accepted = conversion.is_tried and not conversion.refused
+    if is_accepted:
+        conversion.queries = query_trial.try_new_build(machine, old_query_answers)
+    if is_accepted and is_other_code:
+        _add_mistakes(conversion, old_app, old_names, machine)
         if is_withdrawn:
             conversion.warnings.append(WITHDRAWN)
         conversion.warnings += preview.warnings
@@ -233,8 +251,8 @@ def _activation(
             )
         _add_way_back(conversion, machine, old_schema, preview.values)
     yield msgspec.json.encode(conversion) + b"\n"
-    yield b""
-    yield from migrated
+    yield b""  # An empty item flushes the output.
+    yield from migrated_lines
 
 
 @define
@@ -252,17 +270,22 @@ class _Preview:
 
 
 def _preview(machine: Machine, builds: Builds) -> _Preview:
-    preview, old, state, record = _Preview(), machine.app, machine.state, builds.local_record
+    """Load the new build to compare it with the active one, and then load the active one again."""
+    preview = _Preview()
+    old, state = machine.app, machine.state
+    record = builds.local_record
     if builds.load is None or machine.build is None:
         return preview
     by_old_factories = constructors.built_by_factories(old)
     with suppress(ActorsError):  # The activation reports it.
         new = builds.load(record)
-        new = new.numbered(ids_with(new, old, state))
+        new = new.numbered(ids_with(new, old, state))  # Give it the ids that the log would assign.
         if has_new_inverses(old, new):
             preview.values = StoredValues.of(old, state)
         pair = BuildPair(
-            *(old, new, Rules(record.rules)),
+            old,
+            new,
+            Rules(record.rules),
             is_rollback=goes_back(record, state),
             compares_values=True,
             way_back=way_back_to(record, state, builds.load),
@@ -281,11 +304,15 @@ def _add_way_back(
 ) -> None:
     """Roll the release back, and record whether and how that is possible. If the values from
     `before` the release are given, record those that the rollback does not restore.
+
+    A plain rollback is tried first. If that is refused because it would drop values, a rollback
+    with --drop-values follows, but only if there are values from `before` to compare with.
     """
     new_schema = full_schema(machine.app)
-    conditions = result.rollback_conditions = rollback_conditions(old_schema, new_schema)
-    result.way_back = summary(conditions, old_schema, new_schema)
-    refusal = result.rollback_refused = _roll_back(machine, b"")
+    result.rollback_conditions = rollback_conditions(old_schema, new_schema)
+    result.way_back = summary(result.rollback_conditions, old_schema, new_schema)
+    refusal = _roll_back(machine, body=b"")
+    result.rollback_refused = refusal
     if would_drop_values(refusal):
         losses = values_dropped(refusal)
         result.way_back = f"This release can be rolled back only with --drop-values: {losses}."
@@ -298,13 +325,19 @@ def _add_way_back(
         result.not_returned = before.not_returned(machine.app, machine.state)
 
 
-def _add_mistakes(result: Conversion, old: App, old_ids: set[str], machine: Machine) -> None:
+def _add_mistakes(result: Conversion, old: App, old_names: set[str], machine: Machine) -> None:
     """Add the errors and warnings about a release that the cluster has accepted."""
-    new, ran = machine.app, machine.migrated
+    new, migrations_run = machine.app, machine.migrated
     result.warnings += widenings_between(old, new, machine.state)
-    for finding in (*release_findings(old, new, ran), *rerun_migrations(old_ids, new, ran)):
-        (result.errors if finding.breaks else result.warnings).append(finding.sentence)
-    if ran or machine.release.converted:
+    for finding in (
+        *release_findings(old, new, migrations_run),
+        *rerun_migrations(old_names, new, migrations_run),
+    ):
+        if finding.breaks:
+            result.errors.append(finding.sentence)
+        else:
+            result.warnings.append(finding.sentence)
+    if migrations_run or machine.release.converted:
         result.old_schema, result.ids = old.shared_schema(), dict(machine.state.ids)
 
 
@@ -319,12 +352,16 @@ def _roll_back(machine: Machine, body: bytes) -> str:
 
 
 def _activate(machine: Machine, builds: Builds) -> Conversion:
-    """Activate the local build, and record what its upcasters and its migrations have changed."""
-    old_types, old = machine.app.actor_types, never_freed(machine.state)
+    """Activate the local build, and record what its upcasters and its migrations have changed.
+
+    The changes are found by comparing the actors' encodings at three points: in the old state,
+    between the upcasters and the migrations, and at the end. `survey` compares two such points.
+    """
+    old_types, old_state = machine.app.actor_types, never_freed(machine.state)
     active = machine.build or builds.start
     result = Conversion(is_tried=True, active=active.name, rules=active.rules)
-    # The state between the upcasters and the migrations, and the CPU time at that point. `began_s`
-    # stays 0 if no migration runs.
+    # The actors between the upcasters and the migrations, and the CPU time at that point. Both stay
+    # as they are if no migration runs.
     unmigrated, began_s = Encodings(), 0.0
 
     def before_migrations(_: object) -> None:
@@ -342,7 +379,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
         old_schema = machine.app.schema()
         with suppress(ActorsError):  # If this fails, the refusal already says why.
             new = builds.app_of(builds.local_record)
-            new = new.numbered(ids_with(new, machine.app, old))
+            new = new.numbered(ids_with(new, machine.app, old_state))
             result.findings = compare(old_schema, new.schema())
         return result
     app, types = machine.app, keyed_types(machine)
@@ -352,17 +389,21 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
     result.changes_values = machine.release.changes_values
     has_backfills = any(job.migration_id for job in machine.state.jobs.running.values())
     result.needs_trial = has_backfills or had_invariants or has_invariants(machine)
-    if began_s:
+    has_migrated = began_s != 0
+    if has_migrated:
         result.started_timers = timers_since(machine, machine.state.index)
         result.migration_seconds = round(time.process_time() - began_s, 3)
         result.migrations = machine.migrated
         result.migrated = survey(unmigrated, encodings_of(machine.state, types), app)
     # The types whose version the release raises. Only these have been through upcasters.
-    raised = [id for id, new in types.items() if old_types.get(id, new).version != new.version]
-    upcast = (
-        {id: unmigrated[id] for id in raised} if began_s else encodings_of(machine.state, raised)
-    )
-    result.upcast = survey(encodings_of(old, raised), upcast, app)
+    upcast_types = [
+        id for id, new in types.items() if old_types.get(id, new).version != new.version
+    ]
+    if has_migrated:
+        upcast = {id: unmigrated[id] for id in upcast_types}
+    else:
+        upcast = encodings_of(machine.state, upcast_types)
+    result.upcast = survey(encodings_of(old_state, upcast_types), upcast, app)
     return result
 
 

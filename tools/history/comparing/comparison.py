@@ -1,5 +1,10 @@
 """Starts and reads the two sides of a comparison. Each side is a log, an app and its sources, and
-is replayed in a worker process of its own (fold_worker.py)."""
+is replayed in a worker process of its own (fold_worker.py).
+
+`Side.trace` starts a worker for one operation. The resulting `WorkerOutput` reads the worker's
+stdout, and answers on its stdin. `differing_actors` holds that dialogue with two workers, to find
+the actors that differ. To *describe* an actor is to write it as a line of JSON.
+"""
 
 import json
 import os
@@ -49,9 +54,17 @@ class Side:
         directory = str(self.history.directory.resolve())
         with tempfile.TemporaryFile() as errors:
             process = worker.start(
-                *("fold_worker", self.history.identity, self.sources, errors.fileno()),
-                *(verb, directory, FROM_LOG if self.is_from_log else self.app),
-                *(str(self.sources), str(self.history.reach or ""), *arguments),
+                "fold_worker",
+                self.history.identity,
+                self.sources,
+                errors.fileno(),
+                # The worker's command line: OPERATION DIRECTORY APP SOURCES REACH, and the numbers.
+                verb,
+                directory,
+                FROM_LOG if self.is_from_log else self.app,
+                str(self.sources),
+                str(self.history.reach or ""),
+                *arguments,
                 stdin=subprocess.PIPE,
             )
             trace = WorkerOutput(self, process, errors)
@@ -75,8 +88,10 @@ class Side:
             files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(count)]
             forks = start([file.fileno() for file in files])
             stack.callback(forks[0].worker.wait)
-            pairs = zip(forks, files, strict=True)
-            yield [stack.enter_context(closing(WorkerOutput(self, *pair))) for pair in pairs]
+            yield [
+                stack.enter_context(closing(WorkerOutput(self, fork, errors)))
+                for fork, errors in zip(forks, files, strict=True)
+            ]
 
     def commands(self, index: int) -> dict[int, Line]:
         """Return the commands of one entry by ordinal, with their outputs and the effects and
@@ -87,7 +102,8 @@ class Side:
         self, index: int, *, with_later: bool = False
     ) -> tuple[dict[int, Line], str]:
         """Return the commands of one entry, and a text that says where the replay up to there
-        differs from what clients received."""
+        differs from what clients received. `with_later` adds the effects and timers that each
+        command starts to its outputs."""
         with self.trace("entry", index, int(with_later)) as trace:
             *lines, verdict = map(decode, trace.lines())
         return {line["ordinal"]: line for line in lines}, verdict["difference"]
@@ -182,9 +198,11 @@ def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | 
     The candidates are narrowed in three rounds. Each worker names the actors that it has changed.
     Both then make digests of all of those. Finally both describe the actors whose digests differ.
     """
-    by_a, by_b = a.changed(), b.changed()
+    changed_by_a, changed_by_b = a.changed(), b.changed()
     for output in a, b:
-        output.narrow_to(None if by_a is None or by_b is None else by_a | by_b)
+        output.narrow_to(
+            None if changed_by_a is None or changed_by_b is None else changed_by_a | changed_by_b
+        )
     keys = differing(a.digests(), b.digests())
     a.ask_for(keys)
     b.ask_for(keys)
@@ -194,20 +212,22 @@ def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | 
 def pairs(a: Iterable[bytes], b: Iterable[bytes]) -> Iterator[tuple[Line | None, Line | None]]:
     """Merge two sorted streams of described actors, and yield the pairs that differ. A side that
     does not have the actor is None."""
-    left, right = iter(a), iter(b)
-    head_a, head_b = _next(left), _next(right)
+    lines_a, lines_b = iter(a), iter(b)
+    # A head is a side's next actor: [0] is its type and key, by which the streams are sorted, and
+    # [1] is its description. The head is None once that side has ended.
+    head_a, head_b = _next(lines_a), _next(lines_b)
     while head_a is not None or head_b is not None:
         if head_b is None or (head_a is not None and head_a[0] < head_b[0]):
             assert head_a is not None
             yield decode(head_a[1]), None
-            head_a = _next(left)
+            head_a = _next(lines_a)
         elif head_a is None or head_b[0] < head_a[0]:
             yield None, decode(head_b[1])
-            head_b = _next(right)
+            head_b = _next(lines_b)
         else:
             if head_a[1] != head_b[1]:
                 yield decode(head_a[1]), decode(head_b[1])
-            head_a, head_b = _next(left), _next(right)
+            head_a, head_b = _next(lines_a), _next(lines_b)
 
 
 def _next(lines: Iterator[bytes]) -> tuple[Actor, bytes] | None:

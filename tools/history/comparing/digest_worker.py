@@ -133,9 +133,13 @@ def time_limit(entry: EntryHeader, limit_s: int) -> Generator[None]:
 
 
 def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
+    """Replay the log, and return the fields of a `LogDigest`. `wanted` holds the index at which to
+    stop, or is empty for the log's end."""
     history = open_history(directory)
     builds = builds_of(history)
+    # Without the variable, there is no time limit, and the memory below belongs to no file.
     limit_s, descriptor = map(int, os.environ.pop(WATCH_VARIABLE, "0 -1").split())
+    # The machine notes here what it is running, so that the parent can read it after a kill.
     position = memoryview(mmap.mmap(descriptor, POSITION.size)).cast("Q")
     # Replay the whole log, or what is left of it after the oldest snapshot.
     start = 0 if history.first == 1 else min(history.snapshots, default=0)
@@ -150,6 +154,7 @@ def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
         if entry.kind == EntryKind.COMMANDS:
             commands += sum(kind == SlotType.COMMAND for kind, _, _ in slots_of(body))
         for kind, tag, _ in slots_of(memoryview(bytes(outputs.egress))):
+            # The tag is the event's message id. A post to another cluster travels as an event too.
             if kind == SlotType.EVENT and tag != POST:
                 events[machine.app.messages[tag].__name__] += 1
         outputs.egress.clear()

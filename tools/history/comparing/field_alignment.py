@@ -5,7 +5,15 @@ default, at any depth. Plain values do not name their classes, so a record of th
 recognized by the names of its fields. This serves reports only.
 
 So the old value is *aligned* with the new one: its fields get their new names and their new order,
-and the new fields that hold their defaults are added to it.
+and the new fields that hold their defaults are added to it. For example, if `name` was renamed to
+`title`, and `tags` is new with the default []:
+
+    old      {"name": "a"}
+    new      {"title": "b", "tags": []}
+    aligned  {"title": "a", "tags": []}
+
+A *plain* value consists only of what JSON has. A *record* is an instance of a class with declared
+fields, and its plain value is a dict. If it is a member of a union, the key TAG names its class.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -65,6 +73,7 @@ def _text_of(default: object, as_plain: AsPlain) -> str | None:
 def records_of(app: App, as_plain: AsPlain) -> list[Record]:
     """Describe all record classes of an app, at any depth."""
     roots = [*app.messages.values(), *(actor.cls for actor in app.actor_types.values())]
+    # Describing the roots makes `description.described` list the classes that they hold.
     description = Description()
     for info in msgspec.inspect.multi_type_info(roots):
         description.body(info)
@@ -89,13 +98,17 @@ class FieldAlignment:
     def aligned(self, old: Any, new: Any) -> Any:
         """Return the old value with the new names of its fields, and with each new field that has
         its default in `new`."""
+        # Some dicts are shown as [key, value] pairs, such as those whose keys are tuples
+        # (pair_lists.py). Align the values that have the same key.
         if (old_pairs := pairs_in(old)) and (new_pairs := pairs_in(new)):
             new_items = {repr(key): item for key, item in new_pairs}
             pairs = [[key, self.aligned(item, new_items.get(repr(key)))] for key, item in old_pairs]
             if isinstance(old, Pairs):
                 return Pairs(pairs)
+            # Here the pairs are in a dict, under ITEMS. Align that dict without them.
             return self._aligned_dict(old | {ITEMS: None}, new) | {ITEMS: pairs}
         if old.__class__ is new.__class__ is list:
+            # Items are aligned by position. Old items beyond the new list's end stay as they are.
             return [*map(self.aligned, old, new), *old[len(new) :]]
         if old.__class__ is new.__class__ is dict:
             return self._aligned_dict(old, new)
@@ -110,6 +123,8 @@ class FieldAlignment:
                 yield old, new
 
     def _aligned_dict(self, old: dict[Any, Any], new: dict[Any, Any]) -> dict[Any, Any]:
+        """Align a dict, which may be a record. If its keys differ from the new ones, apply the
+        renames and defaults of every class that has exactly the new fields."""
         if [*old] != [*new]:
             for record in self._records.get(frozenset(new.keys() - {TAG}), ()):
                 old = _as_record(record, old, new)
@@ -118,12 +133,14 @@ class FieldAlignment:
 
 def _as_record(record: Record, old: dict[str, Any], new: dict[str, Any]) -> dict[str, Any]:
     """Align the fields of one old record, on the assumption that `new` is of this record class."""
-    rest = dict(old)
+    unmatched = dict(old)
     fields: dict[str, Any] = {}
     for name, value in new.items():
         former_names = () if name == TAG else record[name].former_names
-        if stored := [each for each in (name, *former_names) if each in rest]:
-            fields[name] = rest.pop(stored[0])
+        if old_names := [
+            candidate for candidate in (name, *former_names) if candidate in unmatched
+        ]:
+            fields[name] = unmatched.pop(old_names[0])
         elif name == TAG or repr(value) == record[name].default:
             fields[name] = value
-    return fields | rest
+    return fields | unmatched
