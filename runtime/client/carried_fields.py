@@ -163,7 +163,7 @@ def _by_content(pairs: list[Pair]) -> Iterator[Pair]:
             if plain.get(TAG, cls.__name__) == cls.__name__:
                 # The value may belong to another class, and a hook may raise anything.
                 with suppress(Exception):
-                    decoded = _decoder(cls)(encode(plain))
+                    decoded = cast(object, _decoder(cls)(encode(plain)))
                     plains_by_encoding[cls, encode(decoded)].append(plain)
     for record, _ in pairs:
         if partners := plains_by_encoding[record.__class__, encode(record)]:

@@ -136,8 +136,8 @@ def child(value: Any, label: str) -> Any:
                 return mapping[key]
         # If the keys are of a type that was just tried, and the label cannot stand for another
         # type, then a search through all keys would find nothing either.
-        key_type = type(next(iter(mapping), ""))
-        was_tried = key_type in map(type, candidates)
+        first_key = next(iter(mapping), "")
+        was_tried = type(first_key) in map(type, candidates)
         if was_tried and not OTHER_LABEL.fullmatch(label):
             return ABSENT
     elif isinstance(value, SETS):

@@ -178,7 +178,7 @@ class Holds:
         check_name(request.name)
         if not state.streams.has_room_for(request.name):
             raise Rejected(f"there are {HOLDS_MAX} holds: release one whose exporter has ended")
-        requested_index, _ = request.position
+        requested_index, _, _ = request.position
         if requested_index >= state.index:
             raise Rejected("the log has not reached this position")
         position = max(request.position, state.events.floor)

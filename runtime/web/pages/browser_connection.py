@@ -94,7 +94,7 @@ class BrowserConnection:
     __slots__ = (
         *("_gate", "_pages", "_calls", "_sources", "socket", "_request", "_flush_soon"),
         *("client", "caller", "_login", "is_revoked", "presence_owners", "follows_builds"),
-        *("visitor", "session", "address", "mark", "_has_used_alias", "_session_changes"),
+        *("visitor", "session", "address", "_session_changes"),
         *("requests", "failures", "spans", "_times", "events", "_answers", "subscriptions"),
         *("_out", "_sync", "_reads_slowly", "_is_late", "_closing", "_reading"),
     )
