@@ -4,6 +4,10 @@ A command that fails prints one message on stderr, and exits with a code of exit
 pipe (`| head`) ends a command that only shows something, with code 0. Any other command finishes
 its work without its output. No traceback is shown in any of these cases. Each command has a module
 of the same name in commands/, which is imported only when it is called.
+
+The file begins with tables of the commands, which it then registers with the parser, cyclopts.
+`call` is the entry point, and handles errors in writing the output. Within it, `_dispatch` runs the
+command, and turns the command's own errors into exit codes.
 """
 
 import contextlib
@@ -172,13 +176,18 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
 
 
 def _configured_app() -> Token | None:
-    """The app of `[run]`. This is not in run_settings.py, which needs Linux."""
+    """Return the app that the table `[run]` of leftfold.toml names, as a token for the parser.
+
+    This function is not in run_settings.py, since that file needs Linux and PORTABLE commands also
+    use the app.
+    """
     file = SettingsFile.find()
     app = file.table("run").get("app")
     return Token(value=app, source=file.place("run", "app")) if isinstance(app, str) else None
 
 
 def _fill_in_app(arguments: ArgumentCollection) -> None:
+    """Give the argument `app` the configured app, unless the command line has named one."""
     for argument in arguments:
         if argument.field_info.name == "app" and not argument.tokens and (app := _configured_app()):
             argument.append(app)
@@ -186,11 +195,12 @@ def _fill_in_app(arguments: ArgumentCollection) -> None:
 
 def _with_checked_app(arguments: list[str]) -> list[str]:
     """Give a bare `upgrade --check` or `--wait` the configured app: the parser requires a value."""
-    option = next((each for each in arguments if each in ("--check", "--wait")), None)
+    option = next((word for word in arguments if word in ("--check", "--wait")), None)
     if arguments[:1] == ["upgrade"] and option:
-        at = arguments.index(option) + 1
-        if (at == len(arguments) or arguments[at].startswith("-")) and (app := _configured_app()):
-            return [*arguments[:at], app.value, *arguments[at:]]
+        value_at = arguments.index(option) + 1
+        lacks_value = value_at == len(arguments) or arguments[value_at].startswith("-")
+        if lacks_value and (app := _configured_app()):
+            return [*arguments[:value_at], app.value, *arguments[value_at:]]
     return arguments
 
 
@@ -205,7 +215,8 @@ cli = App(
     suppress_keyboard_interrupt=False,
 )
 GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
-"""Commands that have subcommands: the name of the group in the command's file."""
+"""The commands that have subcommands, each with the name of the `App` in its module that holds
+them. Any other command is a function that is named like its module."""
 
 for _rank, (_task, _commands) in enumerate(TASKS.items()):
     _group = Group(_task, sort_key=_rank)
@@ -242,7 +253,8 @@ def import_command(arguments: Sequence[str]) -> None:
 def call(arguments: Sequence[str]) -> int:
     """Run one command, and return its exit code."""
     stdout: Any = sys.stdout
-    # Such a command must finish its work even if its output can no longer be written.
+    # A command that does more than show something must finish its work even if its output can no
+    # longer be written.
     if arguments and arguments[0] not in ONLY_SHOWING:
         stdout = DispensableStdout(stdout)
     code = 0
@@ -286,6 +298,7 @@ def _dispatch(arguments: Sequence[str]) -> int:
         return _report_error(_linux_message(arguments[0]), EXIT_OPERATOR)
     elif run := cli[arguments[0]].default_command:
         # The summaries in TASKS let `leftfold --help` list the commands without importing them.
+        # This command has now been imported, so its own help can show its whole docstring.
         cli[arguments[0]].help = inspect.getdoc(run)
     try:
         tokens = _with_checked_app(with_positionals(cli, arguments))
@@ -304,6 +317,8 @@ def _dispatch(arguments: Sequence[str]) -> int:
 
 
 def _report_error(message: str, code: int) -> int:
+    """Print the message on stderr, and return the exit code."""
+    # systemd's journal takes a prefix such as <3> as the line's priority.
     level = f"<{ERROR}>" if is_journal(sys.stderr) else ""
     with contextlib.suppress(OSError):  # If stderr is unwritable, the exit code must do.
         print(f"{level}leftfold: {several_lines(message)}", file=sys.stderr)

@@ -87,6 +87,8 @@ class Site:
 
     def _through_python(self, turn: Turn) -> Costs:
         key = next(self._keys)
+        # An echo returns the order as its reply. The other commands emit it, and `read_events`
+        # then reads those events, so it has to run last.
         echoes, emitting = turn.commands(emits=False), turn.commands(emits=True)
 
         def ask_many(commands: list[Any]) -> None:
@@ -119,6 +121,7 @@ class Site:
                 raise OperatorError(f"A request has failed: {text.decode()}")
 
     def _through_page(self, turn: Turn, name: str, event: str | None) -> Costs:
+        """Have the page's process make the turn's calls. It replies with its own CPU time."""
         assert self.page and self.page.stdin and self.page.stdout
         request = {"method": turn.method, "order": turn.json(), "count": turn.count, "event": event}
         before_ns = tree_cpu_ns(self.web_pid)
@@ -166,12 +169,14 @@ def _start(stack: ExitStack) -> Site:
 
 
 def _measured(site: Site, items: int, runs: int) -> dict[str, Costs]:
+    """Return the lowest CPU µs per order, by the name of the row and then by the kind of order."""
     count = max(1, min(ITEMS_PER_TURN // items, ORDERS_PER_TURN_MAX))
     best_us: dict[str, Costs] = {}
     for _ in range(runs):
         for kind, (order, hint) in orders(items).items():
             for name, turn_us in site.costs_of(Turn(TILL_METHODS[hint], order, count)).items():
-                row, spent_us = best_us.setdefault(name, {}), turn_us / count
+                row = best_us.setdefault(name, {})
+                spent_us = turn_us / count
                 row[kind] = min(spent_us, row.get(kind, spent_us))
     return best_us
 

@@ -9,6 +9,9 @@ The replica grows to each size in turn. These are measured at each size:
 - a snapshot while the replica is idle;
 - a restart from that snapshot after kill -9.
 
+The *logic process* is the one of a replica's processes that holds the actors. It forks to write a
+snapshot, and then takes a page fault for each shared page that it writes to.
+
 Ten million accounts need about 7 GiB of memory, and more while a snapshot is written.
 """
 
@@ -151,10 +154,10 @@ def _snapshot(replica: Child) -> dict[str, float]:
 
 
 def _grow_and_measure(
-    replica: Child, former: int, accounts: int, seconds: float
+    replica: Child, already_open: int, accounts: int, seconds: float
 ) -> dict[str, float]:
-    last_tenth = max(former, accounts * 9 // 10)
-    _open(replica, former, last_tenth)
+    last_tenth = max(already_open, accounts * 9 // 10)
+    _open(replica, already_open, last_tenth)
     before_us = _logic_us(replica)
     _open(replica, last_tenth, accounts)
     results = {
@@ -187,11 +190,11 @@ def run(
         )
         replica.start()
         try:
-            former = 0
+            already_open = 0
             for accounts in sorted(set(sizes)):
                 print(f"Measuring {accounts:,} accounts.", file=sys.stderr)
-                rows.append(_grow_and_measure(replica, former, accounts, seconds))
-                former = accounts
+                rows.append(_grow_and_measure(replica, already_open, accounts, seconds))
+                already_open = accounts
         finally:
             replica.kill()
     return {"machine": machine(), "rows": rows}

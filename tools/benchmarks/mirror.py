@@ -81,14 +81,15 @@ class Bench:
         CPU time of a COPY of the same rows."""
         server = server_pid(self.url)
         with self.mirror() as mirror:
-            own_ns, server_ns = tree_cpu_ns(mirror.pid), tree_cpu_ns(server)
+            mirror_before_ns, server_before_ns = tree_cpu_ns(mirror.pid), tree_cpu_ns(server)
             self.take_over(mirror)
-            own_ns, server_ns = tree_cpu_ns(mirror.pid) - own_ns, tree_cpu_ns(server) - server_ns
+            mirror_ns = tree_cpu_ns(mirror.pid) - mirror_before_ns
+            server_ns = tree_cpu_ns(server) - server_before_ns
             memory = self.memory(mirror)
         lines = (f"{name}\t{OPENING_CENTS}" for name in self.names)
         copy = copy_cost(self.url, "key text PRIMARY KEY, cents numeric(1000,0)", lines)
         return {
-            "mirror_s": own_ns / 1e9,
+            "mirror_s": mirror_ns / 1e9,
             "server_s": server_ns / 1e9,
             "copy_s": copy.cpu_s,
         } | memory
@@ -102,7 +103,8 @@ class Bench:
         count = min(PREPARED_TRANSFERS_MAX, int(rate * seconds))
         payers, payees = (random.choices(self.names, k=count) for _ in range(2))
         transfers = [(a, Account.transfer(b, 1)) for a, b in zip(payers, payees, strict=True)]
-        alone, lags_s = self._send(transfers, rate, seconds), list[float]()
+        alone = self._send(transfers, rate, seconds)
+        lags_s: list[float] = []
         with self.mirror() as mirror, ThreadPoolExecutor(1) as pool:
             self.take_over(mirror)
             before = read_position(self.session)
@@ -115,10 +117,12 @@ class Bench:
                     lags_s.append(self.session.value(LAG))
             total = self.session.value("SELECT sum(cents) FROM leftfold.account")
             assert total == OPENING_CENTS * len(self.names)
+            # Without a sample, no transfer has reached the tables, so the lag is the whole run.
             lag = {"lag_s": median(lags_s or [seconds]), "lag_max_s": max(lags_s or [seconds])}
             return {"alone": alone, "mirrored": sending.result()} | lag | self.memory(mirror)
 
     def _send(self, transfers: list[Any], rate: int, seconds: float) -> dict[str, float]:
+        """Send batches at this rate. Returns the rate reached, and the CPU time per transfer."""
         size, batches = max(1, rate // BATCHES_PER_S), int(seconds * BATCHES_PER_S)
         pending, replica = cycle(transfers), self.replica.process.pid
         began_s, cpu_ns = time.monotonic(), tree_cpu_ns(replica)
@@ -161,8 +165,9 @@ def run(
     def measure(url: str, count: int) -> None:
         with _bench(url, count) as bench:
             results["first_load"][count] = bench.first_load()
-            for rate in rates if count == accounts and seconds else ():
-                results["rates"][rate] = bench.under_load(rate, seconds)
+            if count == accounts and seconds:  # With `more_accounts`, only the first load counts.
+                for rate in rates:
+                    results["rates"][rate] = bench.under_load(rate, seconds)
 
     async def measure_all() -> None:
         for count in filter(None, (accounts, more_accounts)):

@@ -3,6 +3,9 @@
     python -m leftfold.tools.benchmarks.neighbors [--mails N] [--texts N] [--webhooks N] [--part PART ...]
     [--only NAME ...] [--dir DIR] [--json]
 
+A *tenant* is a customer of the app, and a *provider* is an outside service, such as one that sends
+mail. The benchmark has three parts, each of which is a method of `_Site`.
+
 Tasks call a provider on loopback (load/provider.py). Each worker runs up to 100 at once.
 
 - `turns`: one tenant starts many mails, which fill the worker. Then another starts one. How many further
@@ -69,6 +72,8 @@ def text(text, key):
     if not is_accepted("/text"):
         raise RetryAfter(1)
 """
+"""The source of leftfold's tasks. As for Celery's, the provider's client (CLIENT) is put in front
+of it, and defines `is_accepted`."""
 CELERY_TASKS = """
 import threading
 
@@ -180,12 +185,14 @@ class _Site:
         calls = self.provider.calls
         await self.send("mail", "bulk", count)
         await asyncio.sleep(SETTLE_S)
-        earlier = len(calls)
+        already_started = len(calls)
         await self.send("mail", "single", 1)
         await asyncio.sleep(SETTLE_S)
+        # Let the provider begin to answer.
         self.provider.opened.set()
         await self.until(lambda: any(call.path == "/mail/single" for call in calls))
-        return {"mails_ahead": [call.path for call in calls].index("/mail/single") - earlier}
+        position = [call.path for call in calls].index("/mail/single")
+        return {"mails_ahead": position - already_started}
 
     async def rate(self, count: int) -> dict[str, float]:
         """Measure the refused calls, and the time against the ideal. Ideally, the first TEXTS_PER_S
@@ -206,6 +213,7 @@ class _Site:
         await self.send("notify", self.url, WARM_UP)
         await self.until(lambda: len(calls) >= WARM_UP)
         await asyncio.sleep(SETTLE_S)
+        # Suspend the worker, so that the time to queue the webhooks is not measured.
         os.killpg(pid, signal.SIGSTOP)
         await self.send("notify", self.url, count)
         cpu_ns, began_s = tree_cpu_ns(pid), time.monotonic()
@@ -228,7 +236,8 @@ async def _measure(name: str, part: str, count: int, directory: Path | None) -> 
         start = _leftfold if name == "leftfold" else _celery
         send, worker = await stack.enter_async_context(start(root, CLIENT.format(port=port), part))
         command = ["/usr/bin/env", f"no_proxy={LOOPBACK}", sys.executable, "-m", *worker]
-        logs = [root / f"log-{number}" for number in range(2 if part == "rate" else 1)]
+        workers_count = 2 if part == "rate" else 1
+        logs = [root / f"log-{number}" for number in range(workers_count)]
         workers = [stack.enter_context(server(tied_to_parent(command), log)) for log in logs]
         site = _Site(send, workers, provider, f"http://{LOOPBACK}:{port}/hook")
         await site.until(lambda: all("Running" in log.read_text() for log in logs))
@@ -250,11 +259,12 @@ def run(
     directory: Directory = None,
 ) -> dict[str, Any]:
     """Measure the parts, and return the figures of each system."""
-    if min(mails, texts - TEXTS_PER_S, webhooks) <= 0:
+    if mails <= 0 or webhooks <= 0 or texts <= TEXTS_PER_S:
         raise OperatorError(
             f"--mails and --webhooks must be above 0, and --texts above {TEXTS_PER_S}."
         )
-    wanted, remedy = only or SYSTEMS, _missing_for_celery()
+    wanted = only or SYSTEMS
+    remedy = _missing_for_celery()
     if "leftfold" in wanted and "webhooks" in (parts or PARTS):
         require_modules("httpx", "aiohttp")
     absent = {"celery": remedy} if remedy and "celery" in wanted else {}

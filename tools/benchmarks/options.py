@@ -5,6 +5,10 @@
 The state machine runs in this process, and the figures are its CPU time. The cases take turns, and the
 fastest run of each counts. It also counts the calls of leftfold's own Python functions, which show
 whether a case stays in C, however busy the machine is.
+
+A `Case` is one row of the table: a message to load/options_app.py, which has a method for each
+option. A `Trial` encodes that message as its real sender would, and measures the state machine
+alone.
 """
 
 import sys
@@ -156,6 +160,7 @@ class Trial:
 
     def __attrs_post_init__(self) -> None:
         self._fold = Folded(self.app, strict=False)
+        # Create the accounts that most cases use, and then open the session.
         if self.app is APP.app:
             self._fold.ask("ann", APP.Account.plain("bob", 1))
         caller = b"" if self.case.names_caller else self.case.caller.encode()
@@ -192,10 +197,13 @@ class Trial:
         key = actor.encode_key(str(self._requests) if case.creates else case.key)
         id, body = app.encode(case.message)
         command = EncodedCommand(actor.key.__name__, key, id, 0, body)
+        # A web server wraps a live query in `TrackQuery`, and a command with an idempotency key in
+        # `RunOnce`. A client that passes `caller=` wraps the call in `QueryAs` or `AskAs`.
         if case.is_enclosed and app.is_query(cls):
             live = TrackQuery(id, 0, key, body, case.caller, with_ranges=True)
             return self._system_slot(live, is_query=True)
         if case.is_enclosed:
+            # Give each command a new idempotency key, so that none counts as a repetition.
             digest = self._requests.to_bytes(DIGEST_BYTES)
             return self._system_slot(RunOnce(digest, digest, UNITS_MAX, command))
         if not case.names_caller:
@@ -214,6 +222,7 @@ class Trial:
         """
         if is_query:
             caller = self.case.caller.encode()
+            # In a query, the field after the request's number holds the length of the caller.
             head = id, SESSION, 1, CALLER_FOLLOWS + len(caller)
             return padded(pack_command(*head, key, body + caller, version, SlotType.QUERY))
         self._requests += 1
@@ -223,6 +232,7 @@ class Trial:
         fold = self._fold
         entry = fold.machine.state.index + 1, fold.time_ns, EntryKind.COMMANDS, b"".join(slots)
         outputs: list[bytes] = []
+        # A meter returns only the cost, so the entry's outputs are passed out through the list.
         cost = meter(lambda: outputs.append(fold.machine.apply_entry(*entry)))
         self._check(slots_of(outputs[0])[-1])
         return cost
@@ -271,6 +281,7 @@ def run(
     for _ in range(runs):
         for name, trial in trials.items():
             times_us[name].append(trial.cost(commands, cpu_us))
+    # Counting calls slows the code down, so it has a run of its own.
     cases = {
         name: {"cpu_us": min(times_us[name]), "calls": int(trial.cost(commands, python_calls))}
         for name, trial in trials.items()

@@ -91,17 +91,22 @@ async def _leftfold(directory: Path | None) -> AsyncGenerator[System]:
         port = stack.enter_context(_replica_and_worker(directory))
         client = await stack.enter_async_context(Client("127.0.0.1", port, deadline_s=WAIT_S_MAX))
         await _set_up(client)
-        order, status, results, keys = APP.Order, APP.Status, Results(), list[str]()
+        order, status = APP.Order, APP.Status
+        results = Results()
+        keys: list[str] = []  # Of all orders so far.
 
         async def listen() -> None:
+            """Wake an order's task when the result of its charge or its label has arrived."""
             async for event in client.subscribe(actor=order):
                 if getattr(event.message, "status", None) in (status.PAID, status.LABELLED):
                     results.announce(str(event.key))
 
         async def deliver(purchase: Purchase) -> None:
-            keys.append(key := purchase.order)
-            to, lines = APP.Address(*ADDRESS), [APP.Line(*item) for item in purchase.cart.items()]
-            placing = order.place(purchase.customer, purchase.site, to, lines, HOLD)
+            key = purchase.order
+            keys.append(key)
+            address = APP.Address(*ADDRESS)
+            lines = [APP.Line(*item) for item in purchase.cart.items()]
+            placing = order.place(purchase.customer, purchase.site, address, lines, HOLD)
             await client.ask(key, placing, caller="shop")
             await client.ask(key, order.pay("tok_visa"), caller="shop")
             await results.wait_for(key)
@@ -114,6 +119,7 @@ async def _leftfold(directory: Path | None) -> AsyncGenerator[System]:
                 await client.ask(key, scan, caller="shop")
 
         async def delivered() -> int:
+            """Count the orders that are stored as delivered."""
             statuses: list[object] = []
             for at in range(0, len(keys), 1000):
                 page = keys[at : at + 1000]
@@ -144,7 +150,8 @@ async def _measure(
     await closed_loop(deliver, 16, min(WARM_UP_S, seconds))
     before = await system.delivered()
     loads = {str(count): await closed_loop(deliver, count, seconds) for count in tasks}
-    placed, delivered = sum(load["calls"] for load in loads.values()), await system.delivered()
+    placed = sum(load["calls"] for load in loads.values())
+    delivered = await system.delivered()
     if delivered - before != placed:
         raise OperatorError(f"Only {delivered - before} of {placed} orders were delivered.")
     return loads
@@ -159,7 +166,8 @@ def run(
 ) -> dict[str, Any]:
     """Run the benchmark, and return each system's results by run and by the number of tasks."""
     starts = {"leftfold": _leftfold, "postgresql": postgresql_warehouse.running}
-    wanted, remedy = only or SYSTEMS, postgresql_bank.missing()
+    wanted = only or SYSTEMS
+    remedy = postgresql_bank.missing()  # What to install, or None.
     absent = {"postgresql": remedy} if remedy and "postgresql" in wanted else {}
     results = {name: list[Any]() for name in wanted if name not in absent}
 

@@ -50,8 +50,7 @@ def ledger(directory: Path, commands: int) -> Results:
         assert not rate["failures"] and not rate["refused"], rate
         busy_s = _handler_seconds(child.directory)
         single = load.latency("127.0.0.1", child.port, commands=SINGLES)
-        # These go into the log too, so the replay below has `commands + commands // 10` transfers.
-        python = python_client(child.port, commands // 10)
+        python_per_s = python_client(child.port, commands // 10)
         child.kill()
         child = Child(load.APP, child.directory)
         restart_s = _start(child)
@@ -59,19 +58,20 @@ def ledger(directory: Path, commands: int) -> Results:
         replayed = Counters.read(child.directory / "counters")["logic"].histograms["apply_ns"]
     finally:
         child.kill()
+    logged = commands + commands // 10  # The replay includes the Python client's transfers.
     return {
         "transfers_per_s": rate["per_second"],
         "logic_busy_us_per_transfer": busy_s * 1e6 / commands,
         "latency_p50_us": single["p50_us"],
         "latency_p99_us": single["p99_us"],
         "latency_p999_us": single["p999_us"],
-        "python_client_per_s": python,
+        "python_client_per_s": python_per_s,
         "empty_start_s": empty_s,
         "restart_s": restart_s,
-        "replayed_per_s": (commands + commands // 10) / replay_s,
-        "replay_to_live": (commands + commands // 10) / replay_s / rate["per_second"],
-        "restarted_per_s": (commands + commands // 10) / (restart_s - empty_s),
-        "logic_busy_us_per_replayed": replayed.sum / 1e3 / (commands + commands // 10),
+        "replayed_per_s": logged / replay_s,
+        "replay_to_live": logged / replay_s / rate["per_second"],
+        "restarted_per_s": logged / (restart_s - empty_s),
+        "logic_busy_us_per_replayed": replayed.sum / 1e3 / logged,
     }
 
 
@@ -150,6 +150,7 @@ def _start(child: Child) -> float:
 
 
 def _handler_seconds(directory: Path) -> float:
+    """Return the time that the replica's logic process has spent applying the log so far."""
     histogram = Counters.read(directory / "counters")["logic"].histograms["apply_ns"]
     return histogram.sum / 1e9
 

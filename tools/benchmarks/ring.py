@@ -15,6 +15,10 @@ A queue is measured in two ways. *Joined*: 256 messages form one bytes object, e
 gets, which compares the transports. *Objects*: each message is a separate object, as in typical use
 of a queue, which mostly measures pickle.
 
+Each way to send has a pair of functions. `send_...` runs in a new process, and `measure_...`
+defines the receiver, which runs in this one. The sender sets the event `ready` once it has built
+its messages, and then waits for `go`. In these functions, `run` is a stretch of joined messages.
+
 In the same runs: C processes through a ring, and the Disruptor between Java threads
 (tools/benchmarks/rivals/ring_native.py). Latency is measured by
 tools/benchmarks/measure/ring_latency.py.
@@ -58,8 +62,10 @@ MESSAGES = 2_000_000
 NATIVE_MESSAGES = 100_000_000
 CAPACITY = 1 << 20
 RING_OFFSET = 4096
+"""Where the ring begins in its segment of shared memory. The two doorbells come before it."""
 SPIN_NS = 20_000
 TIMEOUT_NS = 50_000_000
+"""A process that waits for the ring spins for SPIN_NS, and then sleeps for up to TIMEOUT_NS."""
 RING = "ring"
 ICEORYX = "iceoryx2"
 JOINED = "faster-fifo, joined"
@@ -114,7 +120,7 @@ def send_through_ring(name: str, count: int, ready: Event, go: Event) -> None:
     segment = Segment.attach(name)
     own, peer = bells(segment)
     producer = Producer(segment.memory[RING_OFFSET:], own, peer)
-    ends = (producer,)
+    ends = (producer,)  # The ends of rings that this process waits for.
     messages = messages_of(count)
     ready.set()
     go.wait()
@@ -309,8 +315,9 @@ def run(
     native: dict[str, list[float]] = {}
     missing: dict[str, str] = {}
     for at in range(runs):
-        for name, (measure_system, part) in systems().items():
-            rates.setdefault(name, []).append(measure_system(max(BATCH, messages // part)))
+        for name, (measure_system, divisor) in systems().items():
+            count = max(BATCH, messages // divisor)
+            rates.setdefault(name, []).append(measure_system(count))
         samples, missing = ring_native.measure(native_messages)
         for name, rate in samples.items():
             native.setdefault(name, []).append(rate)

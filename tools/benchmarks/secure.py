@@ -64,6 +64,7 @@ def _take_turns(systems: Mapping[str, Contender], load: Load, seconds: float) ->
     for _ in range(round(seconds / turn_s)):
         for name in order:
             turns[name].append(systems[name].turn(load.calls, load.tasks, turn_s))
+        # Alternate the order, so that no system always goes first.
         order.reverse()
     return turns
 
@@ -138,6 +139,7 @@ def _median(turns: list[Results], key: str) -> float:
 
 
 def _ratio(turns: Turns, key: str, system: str, other: str) -> float:
+    """Return the median over the rounds of one figure of `system`, divided by that of `other`."""
     pairs = zip(turns[system], turns[other], strict=True)
     return median(ours[key] / theirs[key] for ours, theirs in pairs)
 
@@ -164,7 +166,9 @@ def _figures(loads: dict[str, Turns]) -> Table:
 
 
 def _ratios(report: dict[str, Any]) -> Table:
-    loads, releases = report["loads"].values(), report.get("releases", {}).values()
+    # Both hold the turns of each load. `releases` is empty without --baseline.
+    loads = report["loads"].values()
+    releases = report.get("releases", {}).values()
     rows = {
         "servers' CPU time, TLS against none": [
             _ratio(each, "servers_us", TLS, PLAIN) for each in loads
@@ -194,8 +198,8 @@ def show(report: dict[str, Any]) -> None:
     waits_ms = report["waits_ms"]
     if waits_ms[TLS]:
         print("\nA client's wait after the leader is killed:")
-        for name, each in waits_ms.items():
-            print(f"  {name}: {median(each):.0f} ms ({min(each):.0f} to {max(each):.0f})")
+        for name, waits in waits_ms.items():
+            print(f"  {name}: {median(waits):.0f} ms ({min(waits):.0f} to {max(waits):.0f})")
         print(f"  TLS against none: {median(waits_ms[TLS]) / median(waits_ms[PLAIN]):.2f}")
     if report["absent"]:
         print(f"Not measured: {POSTGRESQL}: {report['absent']}.")

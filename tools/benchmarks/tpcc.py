@@ -3,6 +3,9 @@
     python -m leftfold.tools.benchmarks.tpcc [--seconds S] [--runs N] [--terminals N ...]
     [--warehouses N] [--percent N] [--dir DIR] [--json]
 
+TPC-C is a standard benchmark for databases, with five kinds of transaction of a wholesaler. They
+come from *terminals*, each of which has one transaction under way at a time.
+
 Each terminal is a task of one asyncio process. Unlike in the standard, it has no think time and picks
 its warehouse at random, and a delivery is one immediate transaction. The rate counts all five kinds.
 
@@ -120,7 +123,8 @@ class Contest:
         """Raise unless each rival answers as leftfold does."""
         for name in RIVALS:
             for transaction in islice(stream, COMPARED_TRANSACTIONS):
-                ours, theirs = [await self.terminals[each][0](transaction) for each in (OURS, name)]
+                ours = await self.terminals[OURS][0](transaction)
+                theirs = await self.terminals[name][0](transaction)
                 if _without_times(ours) != _without_times(theirs):
                     raise OperatorError(f"{name} replied {theirs}, and leftfold {ours}.")
 
@@ -142,6 +146,8 @@ class Contest:
 
 
 def _without_times(reply: Any) -> object:
+    """Return a reply without its timestamps, which differ between the systems."""
+
     def timeless(fields: list[tuple[str, Any]]) -> dict[str, Any]:
         return {name: value for name, value in fields if not isinstance(value, datetime)}
 
@@ -171,7 +177,8 @@ def run(
             "--runs and --warehouses are at least 1, --percent is 1 to 100, and --terminals is "
             f"1 to {TERMINALS_MAX}."
         )
-    scale, remedy = Scale(warehouses, 1000 * percent, 30 * percent), postgresql_bank.missing()
+    scale = Scale(warehouses, items=1000 * percent, customers=30 * percent)
+    remedy = postgresql_bank.missing()  # What to install, or None.
     contest = Contest(AsyncExitStack(), scale, max(terminals), directory)
     stream = cycle([*islice(transactions(scale), DRAWN_TRANSACTIONS)])
     results: dict[str, list[Any]] = {}

@@ -3,7 +3,8 @@
     python -m leftfold.tools.benchmarks.waiting [--groups N] [--effects N] [--dir DIR] [--json]
 
 An *effect* is a task for a worker. Here each is a mail, and each tenant's mails form a *group*,
-which can be paused as a whole.
+which can be paused as a whole. No real worker runs. The benchmark sends a worker's requests itself:
+it *leases* an effect, and then reports that the effect has finished or failed.
 
 One client sends one small batch at a time. For each step, the benchmark reports that client's
 longest wait, with and without the stalls of the computer (measure/machine_stalls.py), and the most
@@ -75,7 +76,7 @@ class _Wait:
     def took_ns(self) -> int:
         return self.ended_ns - self.began_ns
 
-    def without_ns(self, stalls: list[Stall]) -> int:
+    def without_stalls_ns(self, stalls: list[Stall]) -> int:
         """Return the wait without the stalls during it. A stall may have hit a core that the
         replica did not need, so the result is never below the logic process's CPU time."""
         rest_ns = self.took_ns - stalled_ns(stalls, self.began_ns, self.ended_ns)
@@ -108,6 +109,7 @@ class _Run:
         self._client = self.stack.enter_context(client)
 
     def _timed(self, send: Callable[..., Any], *arguments: object) -> Any:
+        """Call `send`, add the wait to `waits`, and return the reply."""
         began_ns, cpu_ns = time.monotonic_ns(), ticked_cpu_ns(self._logic_pid)
         reply = send(*arguments)
         ended_ns = time.monotonic_ns()
@@ -117,13 +119,14 @@ class _Run:
     def _ask_each(self, commands: Sequence[object]) -> None:
         succeeded(self._timed(self._client.ask_many, [(NO_KEY, each) for each in commands]))
 
-    def _mails(self) -> EffectCount:
+    def _count_mails(self) -> EffectCount:
         counts = self._timed(self._client.query, NO_KEY, CountEffects()).classes
         return next(count for count in counts if count.name == "Mail")
 
     def _probe_until(self, is_over: Callable[[EffectCount], bool]) -> None:
+        """Keep sending a timed query that counts the mails, until `is_over` accepts its answer."""
         end_s = time.monotonic() + PATIENCE_S
-        while not is_over(self._mails()):
+        while not is_over(self._count_mails()):
             if time.monotonic() > end_s:
                 raise OperatorError(f"A step has not ended within {PATIENCE_S} s.")
             time.sleep(PROBE_S)
@@ -142,6 +145,7 @@ class _Run:
         for keys in _batches(self._first_keys, BATCH):
             pause_ns = max(SECOND_NS, end_ns - time.monotonic_ns())
             self._ask_each([requests.LeaseEffect(key) for key in keys])
+            # The first attempt fails, but not for good. Both the mail and its group then wait.
             self._ask_each(
                 [
                     requests.FailEffect(key, 1, "429", pause_ns, False, "group", pause_ns)
@@ -162,7 +166,8 @@ class _Run:
 
     def work(self) -> None:
         """Lease and finish one mail of every tenth group."""
-        ready = requests.ReadyEffects([self._mails().message_id], 1, [], with_suspects=True)
+        ready = requests.ReadyEffects([self._count_mails().message_id], 1, [], with_suspects=True)
+        # Each poll offers one mail from each of up to OFFERED_MAX groups.
         for _ in range(0, self.groups // 10, requests.OFFERED_MAX):
             offer = self._timed(self._client.query, NO_KEY, ready)
             keys = [group.keys[0] for group in offer.groups]
@@ -195,7 +200,7 @@ def _batches(items: Sequence[Any], size: int) -> Iterator[Sequence[Any]]:
 def _longest(waits: list[_Wait], stalls: list[Stall]) -> dict[str, float]:
     return {
         "wait_ms": max(wait.took_ns for wait in waits) / 1e6,
-        "without_stalls_ms": max(wait.without_ns(stalls) for wait in waits) / 1e6,
+        "without_stalls_ms": max(wait.without_stalls_ns(stalls) for wait in waits) / 1e6,
         "cpu_ms": max(wait.cpu_ns for wait in waits) / 1e6,
     }
 

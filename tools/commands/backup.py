@@ -1,5 +1,14 @@
 """`leftfold backup`: a consistent copy of a replica, even while it runs.
 
+A replica's data consists of its identity, snapshots of its state, and its log, which is split into
+files called *segments*. A `History` is such a log, opened for reading along with its snapshots.
+
+`backup` takes one of three routes, all of which copy the files with `write_backup`:
+
+- a single backup is written straight to the target;
+- a single encrypted backup goes through `_write_encrypted`;
+- a series goes through `_series`, which calls `add_backup` once or on a schedule.
+
 Every file is opened before the first byte is copied, snapshots before segments, so that the running
 replica cannot remove one in the meantime. The log is then read up to where it ended at that moment,
 and every record is checked. The copy holds the identity, the newest intact snapshot (with --from,
@@ -18,8 +27,9 @@ An encrypted backup is a tar that is verified in the temporary directory too. On
 reach the target.
 
 A *series* is a folder or an S3 prefix with many backups, of which old ones expire. Two backups of
-one cluster belong to different *histories* if their logs do not continue each other. A run only
-builds on and removes the backups of its own history.
+one cluster belong to different *histories* if their logs do not continue each other, as when the
+cluster has lost all its data and begun again. `history_id` tells them apart. A run only builds on
+and removes the backups of its own history.
 """
 
 import contextlib
@@ -142,14 +152,14 @@ def backup(
         encrypt_to = tuple(configured_backup_keys()) or remembered_keys(directory)
     recipients = parse_recipients(encrypt_to)
     wants_series = (every, keep, max_age) != (None, None, None) or is_series(target)
-    is_second = not wants_series and _holds_single_backup(target, directory)
-    if wants_series or is_second:
+    becomes_series = not wants_series and _holds_single_backup(target, directory)
+    if wants_series or becomes_series:
         if from_:
             raise OperatorError(
                 "Each backup of a series reaches back to the one before it: omit --from, or name a "
                 "new target."
             )
-        if is_second:
+        if becomes_series:
             _keep_first_backup(target, directory, lacks_keys=not (recipients or no_encryption))
         retention = Retention.parse("all" if keep is None else keep, max_age)
         _series(lasting_path(directory), target, every, retention, split_keys(encrypt_to), json)
@@ -217,7 +227,7 @@ def _keep_first_backup(target: str, directory: Path, *, lacks_keys: bool) -> Non
 
 
 def _open_from(directory: Path, from_: str | None) -> tuple[History, int | None]:
-    """The log, and the entry that --from names in it."""
+    """Open the log. Returns it, and the index that --from names, or None without --from."""
     if from_ is None:
         return open_history(directory), None
     if from_ == "earliest":
@@ -231,9 +241,11 @@ def _open_from(directory: Path, from_: str | None) -> tuple[History, int | None]
 def _write_encrypted(
     history: History, target: str, first: int | None, recipients: Sequence[Any]
 ) -> Manifest:
-    """Write a single backup. In a directory, it is one file."""
-    path, is_file = Path(target), target.endswith((".tar", SUFFIX))
-    if target != STDOUT and path.exists() and (is_file or path.is_file() or contents_of(path)):
+    """Write a single backup, encrypted to the public keys `recipients`. If the target is a
+    directory, the backup becomes the file ENCRYPTED_NAME in it."""
+    path = Path(target)
+    names_file = target.endswith((".tar", SUFFIX))
+    if target != STDOUT and path.exists() and (names_file or path.is_file() or contents_of(path)):
         raise OperatorError(f"{path} exists already: name a target that does not exist yet.")
     with _scratch_directory() as scratch:
         with open_target(str(scratch / "backup.tar")) as destination:
@@ -243,7 +255,7 @@ def _write_encrypted(
             with open_target(STDOUT), encrypted.open("rb") as file:
                 shutil.copyfileobj(file, sys.stdout.buffer, CHUNK_BYTES)
                 sys.stdout.buffer.flush()
-        elif is_file:
+        elif names_file:
             Folder(path.parent).put(encrypted, path.name)
         else:
             Folder(path).put(encrypted, ENCRYPTED_NAME)
@@ -257,7 +269,10 @@ def _scratch_directory() -> Generator[Path]:
         with temporary_directory(SCRATCH) as scratch:
             yield scratch
     except (OSError, JournalFailed) as error:
-        reason = error.strerror if isinstance(error, OSError) else error.sentence.partition(". ")[0]
+        if isinstance(error, OSError):
+            reason = error.strerror
+        else:  # Keep only the message's first sentence, since the remedy here is another.
+            reason = error.sentence.partition(". ")[0]
         raise OperatorError(
             f"Cannot check the backup: {reason}. Set TMPDIR to a directory with room for three "
             "times its size."
@@ -273,9 +288,11 @@ def _series(
     json: bool,
 ) -> None:
     """Add one backup to a series, or one in each period."""
-    store, recipients = open_store(target, owner_to_serve(directory)), parse_recipients(keys)
+    store = open_store(target, owner_to_serve(directory))
+    recipients = parse_recipients(keys)
 
     def take() -> int:
+        """Add a backup, report it, and return the index of its last entry."""
         added = add_backup(directory, store, retention, recipients)
         fields = {"event": "backup", "target": target, "encrypted_to": keys} | added
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
@@ -306,29 +323,34 @@ def _series(
 def add_backup(
     directory: Path, store: Store, retention: Retention, recipients: Sequence[Any] = ()
 ) -> dict[str, Any]:
-    """Write, verify and store a backup, and remove the expired ones. Raises OperatorError."""
+    """Write, verify and store a backup, and remove the expired ones. Raises OperatorError.
+
+    Returns the fields of the report. `locked` counts the expired backups that could not be removed.
+    """
     identity = load_identity(directory)
     cluster = identity.cluster_id.hex()
     of_cluster = backups_among(store.sizes(), cluster)
     taken = datetime.now(UTC)
     history = open_history(directory)
     history_id = lineage_of(history).history
-    existing, others = split_own(of_cluster, history_id)
+    existing, of_other_histories = split_own(of_cluster, history_id)
     if existing and history.last < existing[-1].last:
         raise OperatorError(
             f"{directory} ends at entry {history.last}, and the last backup at "
             f"{existing[-1].last}: let this replica catch up, or name another target."
         )
-    # Reach back to the last retained backup, if the log allows, so that the series has no gap.
+    # The second time is the earliest that the backup can restore to. It is filled in further down.
     new = StoredBackup(taken, taken, history.last, cluster, identity.replica_id)
     new = evolve(new, encrypted=bool(recipients), history=history_id)
     expired = _expired(retention, existing, new)
-    reach = max((stored.last for stored in existing if stored not in expired), default=0)
-    # The journal does not go back that far, so open the log again with the replica's older files.
-    if 0 < reach < (history.earliest or 0):
-        taken, history = datetime.now(UTC), open_history(directory, reach + 1)
+    # Reach back to the end of the last retained backup, if possible, so that the series has no gap.
+    retained_end = max((stored.last for stored in existing if stored not in expired), default=0)
+    # If the opened log does not go back that far, open it again with the replica's older files.
+    if 0 < retained_end < (history.earliest or 0):
+        taken = datetime.now(UTC)
+        history = open_history(directory, retained_end + 1)
         new = evolve(new, taken=taken, last=history.last)
-    first = max(1, history.earliest or 0, min(reach, history.last))
+    first = max(1, history.earliest or 0, min(retained_end, history.last))
     with _scratch_directory() as scratch:
         tar = scratch / "backup.tar"
         manifest = _write_tar(history, tar, first)
@@ -345,6 +367,7 @@ def add_backup(
         begins_s = time_ns_of(history, manifest.first) / NS_PER_S + 0.001
         new = evolve(new, begins=datetime.fromtimestamp(begins_s, UTC), verified=not failure)
         store.put(encrypt(tar, recipients) if recipients else tar, new.name)
+    # Decide again what expires, now that it is known whether the new backup is verified.
     expired = _expired(retention, existing, new)
     removed = [stored.name for stored in expired if store.remove(stored.name)]
     if retention.max_age_s is not None:
@@ -369,7 +392,7 @@ def add_backup(
         "state_digest": state_digest,
         "removed": removed,
         "locked": len(expired) - len(removed),
-        "of_other_histories": len(others),
+        "of_other_histories": len(of_other_histories),
     }
 
 
@@ -410,7 +433,8 @@ def _expired(
 
 
 def write_backup(history: History, target: Target, first: int | None = None) -> Manifest:
-    """Copy the files of the history that a restore to `first` needs."""
+    """Copy the files that are needed to restore to any entry from index `first` on. Without
+    `first`, the backup begins at the newest intact snapshot."""
     if history.earliest is None:
         raise OperatorError(
             f"{history.directory} cannot be backed up: its log begins at {history.first}, and no "
@@ -419,14 +443,14 @@ def write_backup(history: History, target: Target, first: int | None = None) -> 
     if first is not None:
         check_index(history, first)
     identity = history.identity
-    base, snapshots = _checked_snapshots(history, first)
-    segments = _segments_after(history, base)
+    base_index, snapshots = _checked_snapshots(history, first)
+    segments = _segments_after(history, base_index)
     sources = _sources(history, snapshots, segments)
     manifest = Manifest(
         app=identity.app,
         cluster_id=identity.cluster_id.hex(),
         replica_id=identity.replica_id,
-        first=1 if history.headers[segments[0]].first == 1 else base,
+        first=1 if history.headers[segments[0]].first == 1 else base_index,
         last=history.last,
         snapshot=max(snapshots, default=0),
         created_ns=time.time_ns(),
@@ -476,10 +500,11 @@ def _checked_snapshots(history: History, first: int | None) -> tuple[int, list[i
 
 def _segments_after(history: History, snapshot: int) -> list[int]:
     """The ids of the segments that hold the entries after this index."""
-    covering = [
+    # Of the segments that begin early enough, the newest holds the entry after the snapshot.
+    early_enough = [
         segment for segment, header in history.headers.items() if header.first <= snapshot + 1
     ]
-    return [segment for segment in history.headers if segment >= max(covering)]
+    return [segment for segment in history.headers if segment >= max(early_enough)]
 
 
 def _sources(
@@ -501,6 +526,8 @@ def _sources(
 
 
 def _read_chunks(file: OpenFile, size: int, advance: Advance, copied: int) -> Iterator[bytes]:
+    """Yield the first `size` bytes of a file. `copied` is the size of all earlier files, from which
+    the progress bar continues."""
     offset = 0
     while offset < size:
         chunk = file.read(min(CHUNK_BYTES, size - offset), offset)

@@ -65,8 +65,8 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
         Print one JSON object.
     """
     _require_writable(directory)
-    absent = missing()
-    overall: dict[str, Any] = {"absent": {"redis": absent} if absent else {}}
+    redis_remedy = missing()  # What to install, or None.
+    overall: dict[str, Any] = {"absent": {"redis": redis_remedy} if redis_remedy else {}}
 
     def report(name: str, title: str, show: Callable[[Any], None], measured: Any) -> None:
         overall[name] = measured
@@ -84,8 +84,8 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
         bench_accounts.show,
         measured,
     )
-    if absent:
-        print(f"Skipping the many-clients benchmark: {absent}.", file=sys.stderr)
+    if redis_remedy:
+        print(f"Skipping the many-clients benchmark: {redis_remedy}.", file=sys.stderr)
     else:
         measured = bench_clients.run(ROUND_S, ROUNDS, directory)
         report("clients", "SET, compared with a Redis that syncs", bench_clients.show, measured)
@@ -187,9 +187,9 @@ def replica(
         rates = results["per_second"]
         rates["leftfold"] = _measure_ledger(Path(scratch), commands, rate, seconds, curves)
         advance(2)
-        absent = missing()
-        results["absent"] = {"redis": absent} if absent else {}
-        if absent is None:
+        redis_remedy = missing()
+        results["absent"] = {"redis": redis_remedy} if redis_remedy else {}
+        if redis_remedy is None:
             rates["redis"] = _measure_redis(Path(scratch), commands, rate, seconds, curves)
         advance(3)
     title = f"A durable command, {rate:,.0f} a second"
@@ -318,6 +318,7 @@ def _show_cluster(results: dict[str, Any]) -> None:
 def _measure_ledger(
     directory: Path, commands: int, rate: float, seconds: int, curves: list[Curve]
 ) -> float:
+    """Return a replica's peak transfers per second, and append its latencies to `curves`."""
     child = Child(load.APP, directory / "ledger")
     child.start()
     try:
@@ -334,6 +335,7 @@ def _measure_ledger(
 def _measure_redis(
     directory: Path, commands: int, rate: float, seconds: int, curves: list[Curve]
 ) -> float:
+    """Return Redis's peak commands per second, and append its latencies to `curves`."""
     server, port = synced_server(directory / "redis")
     with server:
         peak = benchmark(port, clients=CLIENTS, pipeline=PIPELINE, requests=commands)

@@ -85,7 +85,7 @@ def call(
         Print the reply as one line of JSON. When listing methods, print the list as JSON.
     """
     target = find_cluster(directory, connect)
-    with operator_client(target.address_list(changes=True)) as client, _naming_the_option(caller):
+    with operator_client(target.address_list(changes=True)) as client, _suggesting_caller(caller):
         prepared = client.prepare(PrepareCall([*words], has_key=not each, builds_models=True))
         if prepared.unbuilt_arguments is not None:
             prepared = _validated(prepared, app or _app_name(target))
@@ -127,7 +127,7 @@ def _validated(prepared: PreparedCall, app_name: str) -> PreparedCall:
 
 
 @contextmanager
-def _naming_the_option(caller: str) -> Generator[None]:
+def _suggesting_caller(caller: str) -> Generator[None]:
     """Suggest --caller if a call without a caller is refused, since most guards refuse such a
     call."""
     try:

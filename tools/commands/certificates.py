@@ -121,6 +121,7 @@ def certificates(
 
 
 def _hosts(text: str) -> list[str]:
+    """Parse one --name into a replica's hosts. The first host also names the replica's files."""
     hosts = [host.strip() for host in text.split(",")]
     for host in hosts:
         if not is_numeric(host) and NAME.fullmatch(host) is None:
@@ -133,6 +134,7 @@ def _hosts(text: str) -> list[str]:
 
 
 def _options(directory: Path, host: str) -> dict[str, str]:
+    """Return the options of `leftfold run` that give this replica its files."""
     return {
         "tls-certificate": str(directory / f"{host}.pem"),
         "tls-key": str(directory / f"{host}.key"),
@@ -192,10 +194,9 @@ def _move(scratch: Path, directory: Path, name: str) -> None:
     `directory`, and also into the replica's own folder below it, if there is one."""
     for folder in filter(Path.is_dir, (directory, directory / REPLICAS / name)):
         for kind in ("key", "pem"):
-            new, target = (
-                Path(shutil.copy(scratch / kind, scratch / "new")),
-                folder / f"{name}.{kind}",
-            )
+            # Copy first and then rename, so that a replica never reads half a file.
+            new = Path(shutil.copy(scratch / kind, scratch / "new"))
+            target = folder / f"{name}.{kind}"
             if target.exists() and os.geteuid() == 0:  # Preserve the old file's owner.
                 os.chown(new, target.stat().st_uid, target.stat().st_gid)
             new.replace(target)

@@ -2,6 +2,9 @@
 
 It checks the names, types and ranges in every table of the file as `run` and its servers do, but starts
 nothing and never prints a token. It does not check whether addresses and certificates are usable.
+
+A `Setting` is a value with a text that names its source. The output has a table for `run`, one for
+the app's own settings, and one for each configured server, such as `web`.
 """
 
 import json as json_module
@@ -36,8 +39,9 @@ from .web import web
 
 SERVERS = {"web": web, "fix": fix}
 DEFAULT = "default"
-LAST_START = {"resp_port": "resp", "insecure": "insecure-i-know"}
-"""The options that have a different name in start.json."""
+OPTION_OF_START_KEY = {"resp_port": "resp", "insecure": "insecure-i-know"}
+"""The keys of start.json that differ from their option's name, each with that name. A replica
+remembers the options of its last start in that file."""
 
 
 def config(
@@ -82,6 +86,7 @@ def config(
         return
     for title, table in tables.items():
         print(f"[{title}]")
+        # Settings that have been given come first, and the defaults last.
         for name, setting in sorted(table.items(), key=lambda item: item[1].source == DEFAULT):
             value = json_module.dumps(setting.value, default=str, ensure_ascii=False)
             line = f"# {name} is not set" if setting.value is None else f"{name} = {value}"
@@ -101,8 +106,9 @@ def checked_options(
     parse_period_or_never(options["keep-before-release"].value)
     parse_keep_history(options["keep-history"].value)
     if options["backup"].value not in (None, "", NEVER):
-        names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
-        backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))
+        suffixes = ("", "-every", "-keep", "-max-age", "-encrypt-to")
+        values = [options[f"backup{suffix}"].value for suffix in suffixes]
+        backup_arguments(options["dir"].value, *values)
     return options, servers
 
 
@@ -123,21 +129,23 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     if directory is not None:
         explicit["dir"] = Setting(directory, "--dir")
     defaults = _defaults(options)
+    # Some defaults are not in the signature of `run`, but in ReplicaConfig and, for backups, in
+    # DEFAULTS.
     for name in ("host", "port", "election_ms", "priority"):
         default = attrs.fields_dict(ReplicaConfig)[name].default
         defaults[name.replace("_", "-")] = Setting(default, DEFAULT)
     defaults |= {
         name.replace("_", "-"): Setting(value, DEFAULT) for name, value in DEFAULTS.items()
     }
-    data = Path((defaults | explicit)["dir"].value)
-    for key, value in attrs.asdict(StartOptions.load(data)).items():
-        name = LAST_START.get(key, key.replace("_", "-"))
+    data_directory = Path((defaults | explicit)["dir"].value)
+    for key, value in attrs.asdict(StartOptions.load(data_directory)).items():
+        name = OPTION_OF_START_KEY.get(key, key.replace("_", "-"))
         # Two remembered values also yield to settings of another name: the token file to a token in
         # the environment, and all backup options to an explicit `backup`.
         is_overridden = name == "token-file" and os.environ.get(TOKEN_VARIABLE)
         is_overridden = is_overridden or (key in BACKUP_OPTIONS and "backup" in explicit)
         if value is not None and name in defaults and not is_overridden:
-            defaults[name] = Setting(value, str(data / START_NAME))
+            defaults[name] = Setting(value, str(data_directory / START_NAME))
     return defaults | explicit
 
 

@@ -69,6 +69,7 @@ def console(
     json
         Print the event "ready" as a JSON line on stdout, and "progress" events on stderr.
     """
+    # `end_with` is the pid of a parent that runs this console beside its replica.
     if end_with is not None:
         die_with_parent(end_with)
         identity = find_cluster(directory).directory / IDENTITY_NAME
@@ -104,6 +105,7 @@ def _first_needed(directory: Path, since: str) -> int:
 
 
 def _listen(server_on: Callable[[int], ConsoleServer], port: int | None) -> ConsoleServer:
+    """Open the server. Without --port, fall back to any free port if the default is taken."""
     try:
         return server_on(DEFAULT_PORT if port is None else port)
     except OSError as error:

@@ -79,21 +79,20 @@ def dead_letters(
         names = [*client.query(NO_KEY, ReadOverview()).sources]
         if name and name not in names:
             raise OperatorError(f"There is no source {name!r}: see `leftfold streams`.")
-        states = {
-            source_name: client.query(NO_KEY, ReadSource(source_name))
-            for source_name in ([name] if name else names)
-        }
-        states = {source_name: state for source_name, state in states.items() if _count(state)}
+        chosen = [name] if name else names
+        states = {source: client.query(NO_KEY, ReadSource(source)) for source in chosen}
+        # Keep only the sources that have pending dead letters.
+        states = {source: state for source, state in states.items() if _pending_count(state)}
         if (retry or discard) and len(states) > 1:
             raise OperatorError(f"Choose a source with --name: {', '.join(map(repr, states))}.")
-        # Only with --discard, and then there is at most one source.
-        for source, state in states.items() if discard else ():
-            assert discard is not None and state.tracking is not None
-            client.ask(NO_KEY, DiscardDeadLetters(source, state.tracking.series, discard))
-            after = client.query(NO_KEY, ReadSource(source))
-            counts = {"discarded": _count(state) - _count(after), "waiting": _count(after)}
-            text = "{discarded} discarded, {waiting} pending.".format(**counts)
-            print(msgspec.json.encode(counts).decode() if json else text)
+        if discard:
+            for source, state in states.items():  # There is at most one source.
+                assert state.tracking is not None
+                client.ask(NO_KEY, DiscardDeadLetters(source, state.tracking.series, discard))
+                left = _pending_count(client.query(NO_KEY, ReadSource(source)))
+                counts = {"discarded": _pending_count(state) - left, "waiting": left}
+                text = "{discarded} discarded, {waiting} pending.".format(**counts)
+                print(msgspec.json.encode(counts).decode() if json else text)
     if not states and not json:
         print("No dead letters are pending.")
     if discard or not states:
@@ -107,7 +106,7 @@ def dead_letters(
     return int(any(missing))
 
 
-def _count(state: SourceState) -> int:
+def _pending_count(state: SourceState) -> int:
     """Return how many of a source's messages were set aside and not retried since, or 0 if the
     source does not track that."""
     return 0 if state.tracking is None else state.source.set_aside - state.tracking.retried
@@ -115,7 +114,7 @@ def _count(state: SourceState) -> int:
 
 def _list(file: DeadLetterFile, name: str, state: SourceState, *, as_json: bool) -> int:
     """Print the pending dead letters, and return how many are missing from the file."""
-    missing = _count(state)
+    missing = _pending_count(state)
     if not as_json:
         print(f"{name!r}: {missing} pending")
     for letter in waiting(file, name, state):

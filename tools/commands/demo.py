@@ -106,20 +106,10 @@ def demo(
     if web and fx:
         raise OperatorError("--web and --fx are two demos: choose one.")
     if web or fx:
-        with (
-            sigterm_as_interrupt(),
-            temporary_directory("leftfold-demo")
-            if keep is None
-            else _keep_directory(keep) as directory,
-        ):
+        with sigterm_as_interrupt(), _data_directory(keep) as directory:
             return (demo_fx if fx else demo_web)(directory, host, port)
     flow = _orders(file, orders, seed)
-    with (
-        sigterm_as_interrupt(),
-        temporary_directory("leftfold-demo")
-        if keep is None
-        else _keep_directory(keep) as directory,
-    ):
+    with sigterm_as_interrupt(), _data_directory(keep) as directory:
         if replicas > 1:
             return demo_cluster(flow, directory / "cluster")
         child = Child(APP, directory / "exchange")
@@ -141,8 +131,10 @@ def _orders(file: Path | None, orders: int | None, seed: int) -> OrderSource:
     return flow
 
 
-def _keep_directory(keep: Path) -> contextlib.AbstractContextManager[Path]:
-    """The directory given with --keep, which is not removed afterwards."""
+def _data_directory(keep: Path | None) -> contextlib.AbstractContextManager[Path]:
+    """Provide a temporary directory, or the one given with --keep, which is not removed."""
+    if keep is None:
+        return temporary_directory("leftfold-demo")
     if keep.exists() and (not keep.is_dir() or contents_of(keep)):
         raise OperatorError(f"{keep} is not empty: choose another directory for --keep.")
     keep.mkdir(parents=True, exist_ok=True)
@@ -207,6 +199,7 @@ def _print_tops(console: Console, books: dict[str, Depth], flow: OrderSource) ->
 
 
 def _top(levels: list[tuple[int, int, int]]) -> tuple[str, str]:
+    """Return the price and the quantity of the best level on one side of a book."""
     if not levels:
         return "-", "-"
     price, quantity, _ = levels[0]
@@ -216,6 +209,7 @@ def _top(levels: list[tuple[int, int, int]]) -> tuple[str, str]:
 def _print_comparison(
     console: Console, child: Child, before: LogDigest, books_before: str, books_after: str
 ) -> bool:
+    """Print each digest from before the kill, and return whether the restart has kept them all."""
     after = digest_log(child.directory, before.index)
     replayed = f"{child.ready['digest']:08x}"
     # The restarted replica's digest also covers the entries it added on startup, which output

@@ -5,7 +5,12 @@ It runs in a directory of its own. Its arguments are the name of a measurement a
 Each measurement edits the text of APP, and releases the result as a new build. A *probe* is a small
 command that a client keeps sending, and its longest wait is the pause that users would see.
 `attributes` measures each of CHANGES. `declared` and `shared` measure an upcaster, on orders that
-are declared records, and on plain objects that share one venue.
+are declared records, and on plain objects that share one venue. An *upcaster* is a function of the
+new build that converts stored objects.
+
+`Probed` (grown_worker.py) runs the replicas and the probe. It keeps the times of the probe's
+replies in `answers`, and the two numbers of the last reply in `build` and `reminded`. The first
+number tells which build has answered: it is 0 in APP, and the release edits it to 1.
 """
 
 import json
@@ -84,6 +89,8 @@ CHANGES: dict[str, Edits] = {
         ("scratch=[]", 'scratch=[], removed=["Order.note"]'),
     ],
 }
+"""The releases that `attributes` measures: one that leaves `Order` as it is, and three that add,
+rename or drop one of its attributes."""
 UPCASTING: Edits = [("Actor[int]", "Actor[int], version=1"), ("# upcaster", UPCASTER)]
 KEEPING_THE_INDEX = "self.last_index = self.context.position[0]", ""
 """With this edit, the probe replies with the index of its last command before the release."""
@@ -144,6 +151,8 @@ class Orders(Probed):
         self.restart_with([*edits, KEEPING_THE_INDEX], 1)
         first_answer = len(self.answers) - 1
         self.until(lambda: self.build == 1)
+        # Kill a follower before it has a snapshot from after the release, so that its restart has
+        # to replay the release.
         id = self.kill_follower()
         self.settle()
         release_ms = self.longest_wait_ms(first_answer)
@@ -178,6 +187,7 @@ def attributes(orders: int) -> dict[str, object]:
     run = Orders(APP)
     with run.running():
         run.start_probing()
+        # Restoring the orders costs what they add to a follower's restart.
         empty_ms = run.restart_ms(run.kill_follower())
         run.fill(orders)
         restart_ms = run.restart_ms(run.kill_follower())

@@ -3,6 +3,9 @@
 It runs in a directory that has the app as `subject.py` (venue_app.py). Its arguments are the number of
 objects, and the names of the steps. A *unit* is what one command adds to the model, such as an
 order, and may consist of several objects.
+
+`subject` is the app's module, and venue_app.py explains the constants that are read from it. The
+step `folded` runs in this process. Each other step is a method of `Bench`, and uses a real replica.
 """
 
 import asyncio
@@ -84,19 +87,24 @@ class Bench:
             url = json.loads(console.stdout.readline())["url"]
             while not has_indexed(url):
                 time.sleep(POLL_S)
-            named = {"actor": "Subject", "key": KEY}
-            last, path = _ask(url, "overview")["steps"], list[str]()
+            actor = {"actor": "Subject", "key": KEY}
+            # The console numbers the points in the log as *steps*.
+            last_step = _ask(url, "overview")["steps"]
+            # Descend through the actor's tree of values. A row's "open" extends the path to it.
+            path: list[str] = []
             began_s = time.monotonic()
             for label in self.subject.CLICKED_LABELS[:-1]:
-                rows = _ask(url, "actor", at=last, path=path, search=label, **named)["rows"]
+                rows = _ask(url, "actor", at=last_step, path=path, search=label, **actor)["rows"]
                 path.append(next(row["open"] for row in rows if row["label"] == label))
             open_s = (time.monotonic() - began_s) / len(path)
             path.append(self.subject.CLICKED_LABELS[-1])
 
             def click() -> None:
-                change = {"resume": last}
+                # Search backward for the value's last change. An answer with "resume" means that
+                # the search is unfinished, and says where to continue.
+                change = {"resume": last_step}
                 while "resume" in change:
-                    change = _ask(url, "change", at=change["resume"], path=path, **named)
+                    change = _ask(url, "change", at=change["resume"], path=path, **actor)
                 _ask(url, "explain", step=change["step"])
 
             return {"open_s": open_s, "last_change_s": _wall_s(click)}
@@ -112,12 +120,13 @@ class Bench:
 
     def _mirror(self, url: str) -> Figures:
         classes = "Subject", *self.subject.MIRRORED_CLASSES
-        session, lags_s = Session.open(Target.parse(url, "leftfold")), list[float]()
+        session = Session.open(Target.parse(url, "leftfold"))
+        lags_s: list[float] = []
         session.run("SET idle_session_timeout = 0")
         options = "--references", "--to", url, "--dir", DATA
         with session.connection, _running("mirror", *classes, *options) as mirror:
             wait_for_line(mirror, "Mirroring")
-            start_ns = tree_cpu_ns(mirror.pid)
+            first_load_ns = tree_cpu_ns(mirror.pid)
             for number in range(MIRRORED_COMMANDS):
                 # Vary the pause, so that commands arrive at different points between two batches.
                 time.sleep(number * MIRRORED_GAP_S % 0.5)
@@ -128,9 +137,9 @@ class Bench:
                     assert time.monotonic() < began_s + PATIENCE_S, "the mirror has stopped"
                     time.sleep(POLL_S)
                 lags_s.append(time.monotonic() - began_s)
-            command_ns = (tree_cpu_ns(mirror.pid) - start_ns) / MIRRORED_COMMANDS
+            command_ns = (tree_cpu_ns(mirror.pid) - first_load_ns) / MIRRORED_COMMANDS
         return {
-            "mirror_start_s": start_ns / 1e9,
+            "mirror_start_s": first_load_ns / 1e9,
             "mirror_command_ms": command_ns / 1e6,
             "mirror_lag_s": max(lags_s),
         }
@@ -145,7 +154,8 @@ class Bench:
 
     def operators(self) -> Figures:
         """Time `state` with a path and `set`, and the longest wait of another client meanwhile."""
-        figures = {"quiet_wait_ms": self._longest_wait_ms(lambda _: time.sleep(0.5))[0]}
+        quiet_wait_ms, _ = self._longest_wait_ms(lambda _: time.sleep(0.5))
+        figures = {"quiet_wait_ms": quiet_wait_ms}
 
         def state(number: int) -> None:
             _leftfold("state", "Subject", KEY, self.subject.UNIT_PATH.format(number))
@@ -189,12 +199,14 @@ class Bench:
 
     async def _live(self, url: str, pid: int, pages_count: int) -> tuple[int, int]:
         """Open pages, and return the server's CPU time and its number of queries during LIVE_S."""
-        queries = map(self.subject.app.encode, map(self.subject.Subject.peek, range(pages_count)))
+        encode, peek = self.subject.app.encode, self.subject.Subject.peek
+        queries = (encode(peek(number)) for number in range(pages_count))
         pages = [await ws_connect(lambda query=query: Page(*query), url) for query in queries]
         await asyncio.sleep(LIVE_S / 2)
-        queries_count, cpu_ns = self._queries_count(), tree_cpu_ns(pid)
+        queries_before, cpu_before_ns = self._queries_count(), tree_cpu_ns(pid)
         await asyncio.sleep(LIVE_S)
-        queries_count, cpu_ns = self._queries_count() - queries_count, tree_cpu_ns(pid) - cpu_ns
+        queries_count = self._queries_count() - queries_before
+        cpu_ns = tree_cpu_ns(pid) - cpu_before_ns
         for transport, _ in pages:
             transport.disconnect(graceful=False)
         assert queries_count > pages_count, "the live queries are not rerun"
@@ -257,11 +269,14 @@ def on_a_replica(subject: Any, units: int, steps: list[str]) -> Figures:
                 replies = client.ask_many((KEY, subject.Subject.add(n)) for n in numbers)
                 assert not any(replies), replies
             bench = Bench(subject, replica, client)
-            for step in (step for step in ("console", "mirror", "sql") if step in steps):
-                figures |= getattr(bench, step)()
+            for step in ("console", "mirror", "sql"):
+                if step in steps:
+                    figures |= getattr(bench, step)()
+            # The remaining steps run while a timer keeps writing to the actor.
             client.ask(KEY, subject.Subject.start())
-            for step in (step for step in ("operators", "live") if step in steps):
-                figures |= getattr(bench, step)()
+            for step in ("operators", "live"):
+                if step in steps:
+                    figures |= getattr(bench, step)()
     finally:
         replica.kill()
     return figures
@@ -272,9 +287,11 @@ def main(objects: str, *steps: str) -> None:
     sys.path.insert(0, "")
     subject: Any = importlib.import_module("subject")
     units = max(RUNS, (int(objects) - subject.OBJECTS_AT_START) // subject.OBJECTS_PER_UNIT)
-    others = [step for step in steps if step != "folded"]
-    figures = on_a_replica(subject, units, others) if others else {}
-    print(json.dumps(figures | (folded(subject, units) if "folded" in steps else {})))
+    replica_steps = [step for step in steps if step != "folded"]
+    figures: Figures = on_a_replica(subject, units, replica_steps) if replica_steps else {}
+    if "folded" in steps:
+        figures |= folded(subject, units)
+    print(json.dumps(figures))
 
 
 if __name__ == "__main__":

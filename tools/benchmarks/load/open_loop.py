@@ -54,7 +54,9 @@ class Schedule:
         """
         connections = CONNECTIONS if per_second * BURST_NS / 1e9 >= CONNECTIONS else 1
         burst = max(1, round(per_second / connections * BURST_NS / 1e9))
-        return cls(connections, burst, max(1, int(burst * connections / per_second * 1e9)), seconds)
+        # The burst has been rounded, so adjust the interval to keep the rate.
+        interval_ns = max(1, int(burst * connections / per_second * 1e9))
+        return cls(connections, burst, interval_ns, seconds)
 
     @property
     def per_second(self) -> float:
@@ -75,6 +77,7 @@ class OpenLoop:
     replies: Replies
     schedule: Schedule
     took_ns: array[int] = field(factory=lambda: array("q"), init=False)
+    """The latency of each command."""
     elapsed_ns: int = field(default=0, init=False)
     """The time from the first burst to the last reply."""
     stall_ns: int = field(default=0, init=False)
@@ -145,11 +148,10 @@ class OpenLoop:
             due = (now_ns - began_ns) // interval_ns + 1
             full: list[int] = []
             for connection in self.connections:
-                upto = min(due * burst, connection.count)
+                last_due = min(due * burst, connection.count)
                 # What the window does not allow yet is sent once it does.
-                if not connection.send_upto(
-                    min(upto, highest[connection.index] + connection.window)
-                ):
+                last_allowed = highest[connection.index] + connection.window
+                if not connection.send_upto(min(last_due, last_allowed)):
                     full.append(connection.index)
             wait_ns = began_ns + due * interval_ns - time.monotonic_ns()
             writing = [self.connections[at].link for at in full]
@@ -164,7 +166,8 @@ class OpenLoop:
                     arrivals.append((now_ns - began_ns, connection.index, replied))
                     self.stall_ns = max(self.stall_ns, now_ns - last_reply_ns)
                     last_reply_ns = now_ns
-                    unfinished -= replied == connection.count
+                    if replied == connection.count:
+                        unfinished -= 1
             if now_ns - last_reply_ns > STALLED_S * 1e9:
                 raise OperatorError(f"No reply for {STALLED_S:.0f} s.")
         return arrivals

@@ -1,6 +1,10 @@
 """The first rows of TPC-C (clause 4.3) and its mix of transactions (clauses 2 and 5.2), from a seed.
 
-A row is its key, and then the fields of its class in mixes/wholesaler.py.
+TPC-C is a standard benchmark for databases. It models a wholesaler whose warehouses each stock all
+items and serve ten districts of customers. The ranges and probabilities here are the standard's.
+
+`batches` yields the initial rows, and `transactions` the load. A row is its key, and then the
+fields of its class in mixes/wholesaler.py.
 """
 
 from base64 import b64encode
@@ -90,15 +94,17 @@ def batches(scale: Scale) -> Iterator[tuple[str, list[Row]]]:
 
 
 def _tables(dice: Dice, scale: Scale) -> Tables:
-    items, paid = range(1, scale.items + 1), FIRST_PAYMENT * scale.customers
+    items = range(1, scale.items + 1)
+    district_paid = FIRST_PAYMENT * scale.customers  # Each customer has made one payment.
     yield "item", (_item(dice, item) for item in items)
     for warehouse in range(1, scale.warehouses + 1):
-        yield "warehouse", [(warehouse, *dice.site(), paid * len(DISTRICTS))]
+        yield "warehouse", [(warehouse, *dice.site(), district_paid * len(DISTRICTS))]
         yield "stock", (_stock(dice, (warehouse, item)) for item in items)
-        for district in ((warehouse, number) for number in DISTRICTS):
+        for district_number in DISTRICTS:
+            district = warehouse, district_number
             keys = [(*district, number) for number in range(1, scale.customers + 1)]
             payment = district, LOADED, FIRST_PAYMENT
-            yield "district", [(district, *dice.site(), paid, scale.customers + 1)]
+            yield "district", [(district, *dice.site(), district_paid, scale.customers + 1)]
             yield "customer", [_customer(dice, scale, key) for key in keys]
             yield "history", [((*key, 1), *payment, dice.text(12, 24)) for key in keys]
             yield from _orders(dice, scale, district)
@@ -111,11 +117,13 @@ def _item(dice: Dice, key: int) -> Row:
 
 def _stock(dice: Dice, key: tuple[int, int]) -> Row:
     district_info = [dice.text(24, 24) for _ in DISTRICTS]
+    # The zeros count the units sold this year, the orders, and the orders from other warehouses.
     return key, dice.randint(10, 100), district_info, 0, 0, 0, dice.description()
 
 
 def _customer(dice: Dice, scale: Scale, key: tuple[int, int, int]) -> Row:
-    number, names_count = key[2], scale.customers // 3
+    warehouse, district, number = key
+    names_count = scale.customers // 3
     # The first third of the customers get each last name once. The others draw from those names.
     last = number - 1 if number <= names_count else dice.skewed(255, 0, names_count - 1, shift=23)
     name = dice.text(8, 16), "OE", _last_name(last)
@@ -124,7 +132,7 @@ def _customer(dice: Dice, scale: Scale, key: tuple[int, int, int]) -> Row:
     terms = "BC" if dice.random() < 0.1 else "GC", Decimal("50000.00"), dice.decimal(0, 5000, 4)
     # The balance, the payments of the year, and the numbers of payments and of deliveries.
     account = -FIRST_PAYMENT, FIRST_PAYMENT, 1, 0
-    return key, *key[:2], *name, *contact, LOADED, *terms, *account, dice.text(300, 500)
+    return key, warehouse, district, *name, *contact, LOADED, *terms, *account, dice.text(300, 500)
 
 
 def _orders(dice: Dice, scale: Scale, district: tuple[int, int]) -> Tables:
@@ -147,7 +155,8 @@ def _orders(dice: Dice, scale: Scale, district: tuple[int, int]) -> Tables:
 
 def transactions(scale: Scale) -> Iterator[Transaction]:
     """Yield transactions forever. Each hundred has the standard's mix of kinds."""
-    dice, deck = Dice(2), [name for name, share in PERCENTAGES.items() for _ in range(share)]
+    dice = Dice(2)
+    deck = [name for name, share in PERCENTAGES.items() for _ in range(share)]
     while True:
         dice.shuffle(deck)
         yield from (_transaction(dice, scale, name) for name in deck)
@@ -155,10 +164,11 @@ def transactions(scale: Scale) -> Iterator[Transaction]:
 
 def _transaction(dice: Dice, scale: Scale, name: str) -> Transaction:
     warehouse = dice.randint(1, scale.warehouses)
-    district, customer = (warehouse, dice.choice(DISTRICTS)), dice.skewed(1023, 1, scale.customers)
+    district = warehouse, dice.choice(DISTRICTS)
+    customer = dice.skewed(1023, 1, scale.customers)
 
     def remote(chance: float) -> int:
-        """Draw another warehouse with this probability, and otherwise return the home one."""
+        """Draw another warehouse with this probability, and otherwise return `warehouse`."""
         if scale.warehouses == 1 or dice.random() >= chance:
             return warehouse
         return dice.choice([one for one in range(1, scale.warehouses + 1) if one != warehouse])
@@ -176,12 +186,14 @@ def _transaction(dice: Dice, scale: Scale, name: str) -> Transaction:
             wanted = [Wanted(item, remote(0.01), dice.randint(1, 10)) for item in items]
             return Transaction(name, district, (customer, wanted))
         case "payment":
-            other = remote(0.15)
-            home = district if other == warehouse else (other, dice.choice(DISTRICTS))
+            # The customer pays in `district`, but may belong to another warehouse's district.
+            home_warehouse = remote(0.15)
+            is_local = home_warehouse == warehouse
+            home = district if is_local else (home_warehouse, dice.choice(DISTRICTS))
             return Transaction(name, district, (home, name_or_number(), dice.decimal(100, 500_000)))
         case "order_status":
             return Transaction(name, district, (name_or_number(),))
-        case "delivery":
+        case "delivery":  # The argument is a carrier.
             return Transaction(name, warehouse, (dice.randint(1, 10),))
-        case _:
+        case _:  # "stock_level", whose argument is the quantity below which stock counts as low.
             return Transaction(name, district, (dice.randint(10, 20),))

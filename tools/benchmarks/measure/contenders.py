@@ -1,5 +1,6 @@
 """The systems of the benchmark `secure`. Each has its own servers and its own client process
-(load/turn_client.py), which is idle between its turns."""
+(load/turn_client.py). The systems are measured in short *turns*, one system at a time, and a client
+is idle between its turns."""
 
 import asyncio
 import json
@@ -37,9 +38,9 @@ class Contender:
     def turn(self, calls: str, tasks: int, seconds: float) -> Results:
         """Let the client make `calls` ("transfers" or "queries") from this many tasks. Returns the
         rate, the latencies, and the CPU time per call in the client and in the servers."""
-        self._order(calls, tasks, min(RAMP_S, seconds))
+        self._tell_client(calls, tasks, min(RAMP_S, seconds))
         before_ns = self._cpu_ns()
-        results = self._order(calls, tasks, seconds)
+        results = self._tell_client(calls, tasks, seconds)
         return results | {"servers_us": (self._cpu_ns() - before_ns) / results["calls"] / 1e3}
 
     def wait_until_disk_is_idle(self) -> None:
@@ -52,8 +53,9 @@ class Contender:
             if self._written_bytes() - before_bytes < IDLE_BYTES_MAX:
                 return
 
-    def _order(self, *order: object) -> Any:
-        instruct(self.client, order)
+    def _tell_client(self, *instruction: object) -> Any:
+        """Send the client process an instruction, and wait for its answer."""
+        instruct(self.client, instruction)
         return read_answer(self.client)
 
     def _cpu_ns(self) -> int:
@@ -75,6 +77,7 @@ class Cluster(Contender):
     deployment: LocalDeployment
     stack: ExitStack
     leftfold: list[str]
+    """The command line that runs this cluster's release of `leftfold`."""
 
     @classmethod
     def start(
@@ -100,14 +103,15 @@ class Cluster(Contender):
         cluster = cls(replicas, client, deployment, stack, leftfold)
         # A replica's id decides which of the others shares its core. Make replica 1, which has the
         # index 0, the leader of every cluster, so that the clusters are comparable.
-        if leader := cluster._find_leader():
-            deployment.transfer(deployment.hosts[leader], 1, leftfold)
+        leader_index = cluster._find_leader()
+        if leader_index != 0:
+            deployment.transfer(deployment.hosts[leader_index], 1, leftfold)
         return cluster
 
     def wait_ms_after_kill(self) -> float:
         """Kill the leader, and return how long a command then takes."""
         leader = self.servers[self._find_leader()].process
-        wait_ms = self._order("wait_ms_after_kill", [*process_tree(leader.pid)])
+        wait_ms = self._tell_client("wait_ms_after_kill", [*process_tree(leader.pid)])
         leader.wait()
         return wait_ms
 
@@ -144,6 +148,8 @@ def start_postgresql(
     directory: Path | None,
 ) -> list[Contender]:
     """Start one primary with the cluster's certificate, and a client for each size of the pool."""
+    # The database is an async context manager and the caller is not async, so keep an event loop
+    # open until `stack` has closed the database.
     runner, servers_stack = stack.enter_context(asyncio.Runner()), AsyncExitStack()
     stack.callback(lambda: runner.run(servers_stack.aclose()))
     deployment = cluster.deployment
@@ -155,6 +161,7 @@ def start_postgresql(
 
 
 def _python(release: Path | None) -> list[str]:
+    """Return the command line of a Python that imports leftfold from `release`, if one is given."""
     environment = [] if release is None else ["/usr/bin/env", f"PYTHONPATH={release.absolute()}"]
     return [*environment, sys.executable, "-P"]
 

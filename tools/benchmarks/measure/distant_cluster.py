@@ -148,6 +148,7 @@ def distant_cluster(
 ) -> Generator[DistantCluster]:
     """Run a cluster with this round trip on every link, or only on the links of replica `far`."""
     directory.mkdir()
+    # A route takes its delay in seconds, and for one direction.
     routes = {pair: Route(round_trip_ms / 2000) for pair in permutations(IDS, 2)}
     if far:
         routes |= {pair: Route(0) for pair in routes if far not in pair}
@@ -155,6 +156,7 @@ def distant_cluster(
     addresses = {id: (HOST, next(ports)) for id in IDS}
     peer_addresses = {id: (HOST, next(ports)) for id in IDS}
     cluster = DistantCluster(directory, routes, addresses, peer_addresses)
+    # Each replica loads a library that simulates a disk with this sync time (slow_disk.py).
     preloading = PRELOADING.format(library=build_library(sync_ms, directory))
     with contextlib.ExitStack() as cleanup:
         network = cleanup.enter_context(contextlib.closing(SlowNetwork()))

@@ -5,6 +5,10 @@ cycle. It makes its calls on a *side* (side.py), which is a state machine or bar
 Each call is a tuple: (actor class, key, caller, method, *arguments). The string that comes with a
 list of calls names the step under which their time is reported.
 
+A side has four ways to run something. `ask` runs commands, and `query` runs queries. `work` gives
+each pending effect (such as a card's charge) its result, which it gets from the mix's *partners*:
+a function for each class of effect. `pass_day` advances the clock, and runs timers and jobs.
+
 The mixes draw from a fixed seed, so every side gets the same calls.
 """
 
@@ -44,7 +48,7 @@ def draw_cart(rng: Random, skus: list[str]) -> dict[str, int]:
 
 def fate_of(number: int) -> int:
     """Return a number from 0 to 99 that decides what happens to an order. Consecutive orders get
-    evenly spread numbers, so `some(15, 20)` in the mixes selects 5 of 100 orders."""
+    evenly spread numbers, so `with_fate(15, 20)` in the mixes selects 5 of 100 orders."""
     return number * 37 % 100
 
 
@@ -69,36 +73,41 @@ class Warehouse(Mix):
     def _partners(self) -> Partners:
         app = self.app
         return {
-            app.Charge: lambda it: None if it.card == "declined" else f"receipt-{it.order}",
-            app.BuyLabel: lambda it: app.Label(f"track-{it.order}", Decimal("4.90")),
-            app.Refund: lambda it: f"refund-{it.order}",
+            app.Charge: lambda charge: (
+                None if charge.card == "declined" else f"receipt-{charge.order}"
+            ),
+            app.BuyLabel: lambda request: app.Label(f"track-{request.order}", Decimal("4.90")),
+            app.Refund: lambda refund: f"refund-{refund.order}",
             app.PayInvoice: lambda _: "paid",
         }
 
     def run_day(self, day: int, numbers: range) -> None:
         app, side, rng, partners = self.app, self.side, self.rng, self._partners()
         order, ask = app.Order, side.ask
+        # An order with a fate below 10 is never paid, and expires. Below 15 its card is declined,
+        # and below 20 it is cancelled after payment. The rest are delivered, and from 92 returned.
         fates = {f"order-{number:07}": fate_of(number) for number in numbers}
         carts = {key: draw_cart(rng, self.skus) for key in fates}
         lines = {key: [app.Line(*item) for item in carts[key].items()] for key in fates}
         buyers = {key: (f"c{rng.randrange(2000)}", rng.choice(self.sites)) for key in fates}
         cards = {key: "declined" if fate < 15 else "tok_visa" for key, fate in fates.items()}
-        to, hold = app.Address("A. Customer", "1 Main Street", "53111"), timedelta(minutes=15)
+        address = app.Address("A. Customer", "1 Main Street", "53111")
+        pay_within = timedelta(minutes=15)
 
-        def some(low: int, high: int = 100) -> list[str]:
+        def with_fate(low: int, high: int = 100) -> list[str]:
             return [key for key, fate in fates.items() if low <= fate < high]
 
-        orders = {key: (*buyers[key], to, lines[key], hold) for key in fates}
+        orders = {key: (*buyers[key], address, lines[key], pay_within) for key in fates}
         ask("place", [(order, key, "shop", "place", *orders[key]) for key in fates])
-        ask("pay", [(order, key, "shop", "pay", cards[key]) for key in some(10)])
+        ask("pay", [(order, key, "shop", "pay", cards[key]) for key in with_fate(10)])
         side.work("charged (effect)", partners)
         side.query("progress (query)", [(order, key, "shop", "progress") for key in fates])
-        unpaid = [(order, key, "pat", "pick") for key in some(12, 15)]
+        unpaid = [(order, key, "pat", "pick") for key in with_fate(12, 15)]
         ask("pick, rejected", unpaid, are_rejected=True)
-        ask("cancel", [(order, key, "cleo", "cancel") for key in some(15, 20)])
-        ask("pick", [(order, key, "pat", "pick") for key in some(20)])
+        ask("cancel", [(order, key, "cleo", "cancel") for key in with_fate(15, 20)])
+        ask("pick", [(order, key, "pat", "pick") for key in with_fate(20)])
         side.work("refunded (effect)", partners)
-        parcels = {key: (rng.choice(self.carriers), Decimal("1.25")) for key in some(20)}
+        parcels = {key: (rng.choice(self.carriers), Decimal("1.25")) for key in with_fate(20)}
         ask("pack", [(order, key, "pat", "pack", *parcels[key]) for key in parcels])
         side.work("labelled (effect)", partners)
         ask("hand over", [(order, key, "pat", "hand_over") for key in parcels])
@@ -106,8 +115,11 @@ class Warehouse(Mix):
             scan = START + day * DAY + timedelta(hours=hour), place, place == "door"
             ask("scanned", [(order, key, "shop", "scanned", *scan) for key in parcels])
         side.query("progress (query)", [(order, key, "shop", "progress") for key in fates])
-        ask("return", [(app.Return, key, "cleo", "request", lines[key][0].sku) for key in some(92)])
-        ask("return", [(app.Return, key, "cleo", "accept") for key in some(92)])
+        ask(
+            "return",
+            [(app.Return, key, "cleo", "request", lines[key][0].sku) for key in with_fate(92)],
+        )
+        ask("return", [(app.Return, key, "cleo", "accept") for key in with_fate(92)])
         side.work("refunded (effect)", partners)
         side.pass_day("timers")
         side.work("refunded (effect)", partners)
@@ -137,35 +149,38 @@ class Marketplace(Mix):
             app.Reverse: lambda _: True,
             app.Refund: lambda _: True,
             app.Transfer: lambda _: True,
-            app.Charge: lambda it: it.card != "declined",
-            app.Ship: lambda it: f"T{it.order}",
+            app.Charge: lambda charge: charge.card != "declined",
+            app.Ship: lambda shipment: f"T{shipment.order}",
         }
 
     def run_day(self, day: int, numbers: range) -> None:
         app, side, partners = self.app, self.side, self._partners()
         order, customer, ask = app.Order, app.Customer, side.ask
+        # The app numbers its orders from 1, so this is the buyer of each order's id. An order with
+        # a fate below 10 expires, and below 15 it is cancelled. Below 20 its first card fails.
         buyer = {number + 1: self.rng.choice(self.buyers) for number in numbers}
         carts = {id: draw_cart(self.rng, self.skus) for id in buyer}
 
-        def some(low: int, high: int = 100) -> list[int]:
+        def with_fate(low: int, high: int = 100) -> list[int]:
             return [id for id in buyer if low <= fate_of(id) < high]
 
         ask("checkout", [(customer, buyer[id], buyer[id], "checkout", carts[id]) for id in buyer])
         too_many = {self.skus[0]: 10**6}
-        refused = [(customer, buyer[id], buyer[id], "checkout", too_many) for id in some(0, 3)]
+        refused = [(customer, buyer[id], buyer[id], "checkout", too_many) for id in with_fate(0, 3)]
         ask("checkout, out of stock", refused, are_rejected=True)
-        if isinstance(side, FloorSide):  # Bare objects have no rollback.
+        # Bare objects have no rollback, so give back the ids that the refused checkouts have taken.
+        if isinstance(side, FloorSide):
             app.Platform.at("main").last_order -= len(refused)
         side.query("show (query)", [(order, id, buyer[id], "show") for id in buyer])
-        ask("cancel", [(order, id, buyer[id], "cancel") for id in some(10, 15)])
-        ask("pay", [(order, id, buyer[id], "pay", "declined") for id in some(15, 20)])
+        ask("cancel", [(order, id, buyer[id], "cancel") for id in with_fate(10, 15)])
+        ask("pay", [(order, id, buyer[id], "pay", "declined") for id in with_fate(15, 20)])
         side.work("charged (effect)", partners)
-        ask("pay", [(order, id, buyer[id], "pay", "tok_visa") for id in some(15)])
+        ask("pay", [(order, id, buyer[id], "pay", "tok_visa") for id in with_fate(15)])
         side.work("charged (effect)", partners)
         side.work("shipped (effect)", partners)
         side.query("show (query)", [(order, id, buyer[id], "show") for id in buyer])
         side.query("orders (query)", [(customer, name, name, "orders") for name in buyer.values()])
-        returned = {id: next(iter(carts[id])) for id in some(92)}
+        returned = {id: next(iter(carts[id])) for id in with_fate(92)}
         ask("send back", [(order, id, buyer[id], "send_back", returned[id], 1) for id in returned])
         side.work("refunded, paid out (effect)", partners)
         side.pass_day("timers and visits")
@@ -183,8 +198,8 @@ class Case(NamedTuple):
 
 class HelpDesk(Mix):
     """A help desk's calls. A ticket is opened, seen by two people, gets four replies and is solved.
-    After each step, the live queries that it has affected run again. A team's queries run once for
-    all of its tickets."""
+    A *live* query is one that a web page keeps up to date. After each step, the live queries that
+    the step has affected run again. A team's queries run once for all of its tickets."""
 
     agents = {f"team-{team}": [f"team-{team}-agent-{n}" for n in range(8)] for team in range(5)}
     customers = [f"customer-{number}" for number in range(1000)]
@@ -203,6 +218,7 @@ class HelpDesk(Mix):
     def run_day(self, day: int, numbers: range) -> None:
         app, ask, query = self.app, self.side.ask, self.side.query
         cases = [*map(self._case, numbers)]
+        # These lists hold the beginnings of calls: (actor class, key, caller).
         as_customers = [(app.Ticket, case.id, case.customer) for case in cases]
         as_agents = [(app.Ticket, case.id, case.agent) for case in cases]
         users = [(app.User, case.customer, case.customer) for case in cases]
@@ -216,11 +232,15 @@ class HelpDesk(Mix):
             query("inbox (live)", [(*inbox, "inbox", None, 10) for inbox in inboxes])
 
         opened = zip(users, cases, strict=True)
-        ask("open", [(*user, "open_ticket", it.id, it.team, self.title) for user, it in opened])
+        ask(
+            "open",
+            [(*user, "open_ticket", case.id, case.team, self.title) for user, case in opened],
+        )
         query("counts (live)", [(*inbox, "counts") for inbox in inboxes])
         for tickets in as_customers, as_agents:
             ask("enter, leave", [(*ticket, "enter") for ticket in tickets])
         refresh()
+        # The agent and the customer take turns, and reply twice each.
         for turn, tickets in enumerate([as_agents, as_customers] * 2):
             replies = [
                 (cls, id, by, "reply", f"{id}-{turn}", self.reply) for cls, id, by in tickets
@@ -236,7 +256,11 @@ class HelpDesk(Mix):
 
 class Sportsbook(Mix):
     """A day has ten matches, one of them in play, and four sessions. For 100 bets, a session has 150
-    changes of odds and 300 queries. At night the markets are settled."""
+    changes of odds and 300 queries. At night the markets are settled.
+
+    A *session* is a round of betting. A match is *in play* once it has begun, and the app accepts a
+    bet on it only after a delay. Each match has one *market*, with odds for three *selections*.
+    """
 
     customers = [f"c{number}" for number in range(200)]
     selections, sessions, delay = ("home", "draw", "away"), 4, timedelta(seconds=6)
@@ -246,12 +270,19 @@ class Sportsbook(Mix):
         self._ids = (f"id-{number}" for number in count())
         self._partners: Partners = dict.fromkeys([app.Charge, app.PayOut], lambda _: True)
         ask(SET_UP, [(app.Staff, f"t{n}", "admin", "appoint", app.Role.TRADER) for n in range(5)])
-        everyone = [(app.Customer, name, name) for name in self.customers]
-        ask(SET_UP, [(*it, "register", it[1], f"{it[1]}@example.com") for it in everyone])
-        ask(SET_UP, [(*it, "deposit", next(self._ids), Decimal(400)) for it in everyone])
+        customer, names = app.Customer, self.customers
+        ask(
+            SET_UP,
+            [(customer, name, name, "register", name, f"{name}@example.com") for name in names],
+        )
+        ask(
+            SET_UP,
+            [(customer, name, name, "deposit", next(self._ids), Decimal(400)) for name in names],
+        )
         self.side.work(SET_UP, self._partners)
 
-    def _some(self, number: int) -> list[Call]:
+    def _draw_customers(self, number: int) -> list[Call]:
+        """Return the beginning of a call, (class, key, caller), for this many random customers."""
         names = self.rng.sample(self.customers, number)
         return [(self.app.Customer, name, name) for name in names]
 
@@ -260,21 +291,26 @@ class Sportsbook(Mix):
         matches = [f"m{day}-{number}" for number in range(10)]
         odds = {match: dict.fromkeys(self.selections, Decimal("2.90")) for match in matches}
         for match in matches:
+            # The last match began an hour ago, so it is the one in play.
             starts = START + day * DAY + timedelta(hours=-1 if match == matches[-1] else 20)
             ask(SET_UP, [(app.Event, match, "t0", "announce", match, starts)])
         markets = [(app.Market, match, "t0") for match in matches]
-        ask(SET_UP, [(*it, "open", it[1], {**odds[it[1]]}, Decimal(10**6)) for it in markets])
+        openings = [
+            (cls, match, trader, "open", match, {**odds[match]}, Decimal(10**6))
+            for cls, match, trader in markets
+        ]
+        ask(SET_UP, openings)
         payments = [
-            (*it, "deposit" if number % 4 else "withdraw", next(self._ids), Decimal(20))
-            for number, it in enumerate(self._some(len(numbers) * 2 // 5))
+            (*customer, "deposit" if number % 4 else "withdraw", next(self._ids), Decimal(20))
+            for number, customer in enumerate(self._draw_customers(len(numbers) * 2 // 5))
         ]
         ask("deposit, withdraw", payments)
         side.work("payment (effect)", self._partners)
         for _ in range(self.sessions):
             self._change_odds(odds, len(numbers) * 3 // 2)
             self._bet(odds, len(numbers))
-            self._look(markets, len(numbers))
-        ask("settle", [(*it, "settle", self.rng.choice(self.selections)) for it in markets])
+            self._run_queries(markets, len(numbers))
+        ask("settle", [(*market, "settle", self.rng.choice(self.selections)) for market in markets])
         side.pass_day("settlement (visits)", DAY - self.sessions * self.delay)
 
     def _change_odds(self, odds: dict[str, dict[str, Decimal]], changes: int) -> None:
@@ -286,32 +322,41 @@ class Sportsbook(Mix):
         self.side.ask("change of odds", calls)
 
     def _bet(self, odds: dict[str, dict[str, Decimal]], bets: int) -> None:
-        app, rng, (*later, in_play) = self.app, self.rng, odds
+        app, rng = self.app, self.rng
+        *upcoming, in_play = odds.keys()
 
         def place(step: str, number: int, matches: list[str], legs: int) -> list[Call]:
+            """Place `number` bets, each on `legs` different matches."""
             calls = list[Call]()
-            for it in self._some(number):
+            for customer in self._draw_customers(number):
                 chosen = [
                     (match, rng.choice(self.selections)) for match in rng.sample(matches, legs)
                 ]
                 picks = [app.Pick(match, name, odds[match][name]) for match, name in chosen]
-                calls.append((*it, "bet", next(self._ids), Decimal("2.50"), picks))
+                calls.append((*customer, "bet", next(self._ids), Decimal("2.50"), picks))
             self.side.ask(step, calls)
             return calls
 
-        singles = place("single bet", bets * 3 // 5, later, 1)
-        place("accumulator of 4", bets // 5, later, 4)
+        singles = place("single bet", bets * 3 // 5, upcoming, 1)
+        place("accumulator of 4", bets // 5, upcoming, 4)
         place("bet in play", bets // 5, [in_play], 1)
         self.side.pass_day("bet delay (timer)", self.delay)
+        # Some customers sell their bet back. Its id is the first argument of the call "bet".
         sold = [(app.Bet, id, name) for _, name, _, _, id, *_ in singles[: bets // 10]]
         self.side.ask("cash out", [(*bet, "cash_out", Decimal(0)) for bet in sold])
 
-    def _look(self, markets: Sequence[Call], bets: int) -> None:
+    def _run_queries(self, markets: Sequence[Call], bets: int) -> None:
         query = self.side.query
-        query("open bets (query)", [(*it, "open_bets") for it in self._some(bets)])
-        query("history (query)", [(*it, "history") for it in self._some(bets // 2)])
-        query("wallet (query)", [(*it, "wallet") for it in self._some(bets)])
-        query("liability (query)", [(*it, "liability") for it in markets])
+        query(
+            "open bets (query)",
+            [(*customer, "open_bets") for customer in self._draw_customers(bets)],
+        )
+        query(
+            "history (query)",
+            [(*customer, "history") for customer in self._draw_customers(bets // 2)],
+        )
+        query("wallet (query)", [(*customer, "wallet") for customer in self._draw_customers(bets)])
+        query("liability (query)", [(*market, "liability") for market in markets])
         query("today's events (query)", [(None, None, "", "todays_events")] * (bets * 2 // 5))
 
 

@@ -1,4 +1,9 @@
-"""A library's loans, and the kinds of lookup that lookups.py measures among them."""
+"""A library's loans, and the kinds of lookup that lookups.py measures among them.
+
+Each kind of lookup is written twice: for SQLite, and as a call of `Loan.find` or `Loan.count`. In
+the names of the kinds, *candidates* are the loans that an index yields before further conditions
+apply.
+"""
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

@@ -5,6 +5,10 @@ lease and result for each effect, a web server's live queries and polls, and the
 fire timers. Each request is encoded as a *slot*, which is the bytes of one message. Only the
 machine's time counts, including its garbage collections, and not the encoding. The extra checks of
 strict mode are off. side.py describes the public methods.
+
+The class has three layers. The public methods turn calls into slots, and note the time of each
+step. `_apply` runs slots as an entry of the log, and `_answer` runs them as queries. The methods
+under "Slots" do the encoding. A *system request* is a message to leftfold itself, not to an actor.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -61,12 +65,18 @@ class MachineSide(Side):
 
     def __init__(self, name: str) -> None:
         super().__init__(import_module(f"{__package__}.{name}"))
+        # In a replica, the handlers' metrics and the guard's record of the running query are in
+        # shared memory. Plain buffers stand in for both.
         self._machine = Machine(self.app.app, None, 1, figures=_words(HANDLERS_MAX * HANDLER_WORDS))
         running = SimpleNamespace(words=_words(32), query=memoryview(bytearray(1 << 20)))
         self._guard = QueryGuard(cast(Any, running))
         self._time_ns = int(START.timestamp()) * SECOND_NS
         self._sessions: dict[str, tuple[bytes, Iterator[int]]] = {}
-        self._seen_index = self._uncollected_bytes = 0
+        """For each caller, the id of its session and the numbers of its next requests."""
+        self._seen_index = 0
+        """The index up to which the simulated web server has polled for changes."""
+        self._uncollected_bytes = 0
+        # Begin the log by activating the app, and by seeding its random numbers.
         self._apply(EntryKind.TERM_START, BuildRecord("", NEWEST).encode())
         self._apply(EntryKind.TIME, b"seed")
         self._machine.state.uuid_key = bytes(32)  # Replicas have one, and make their UUIDs from it.
@@ -76,9 +86,11 @@ class MachineSide(Side):
             return
         slots = [self._slot_of(call, is_query=False) for call in calls]
         outputs, cpu_ns = self._apply(EntryKind.COMMANDS, b"".join(slots))
-        assert len(_replies(outputs, Status.REJECTED if are_rejected else Status.OK)) == len(calls)
-        if self.is_web:
-            cpu_ns += self._request([ReadChanges(self._seen_index)], is_query=True)[1]
+        expected = Status.REJECTED if are_rejected else Status.OK
+        assert len(_replies(outputs, expected)) == len(calls)
+        if self.is_web:  # A web server asks what has changed, to rerun its live queries.
+            _, polling_ns = self._request([ReadChanges(self._seen_index)], is_query=True)
+            cpu_ns += polling_ns
             self._seen_index = self._machine.state.index
         self.note(step, len(calls), cpu_ns)
 
@@ -86,14 +98,16 @@ class MachineSide(Side):
         slots = [self._slot_of(call, is_query=True) for call in calls]
         outputs, cpu_ns = self._answer(b"".join(slots))
         for body in _replies(outputs):
-            assert not self.is_web or decode(body, type=Tracked).outcome.status == Status.OK
+            if self.is_web:  # The reply to a live query wraps the query's own outcome.
+                assert decode(body, type=Tracked).outcome.status == Status.OK
         self.note(step, len(calls), cpu_ns)
 
     def work(self, step: str, partners: Partners) -> None:
         app = self._machine.app
         poll = ReadyEffects([app.id_of(cls) or 0 for cls in partners], 1000, [], with_suspects=True)
         (ready,), polling_ns = self._request([poll], is_query=True)
-        if not (keys := [key for group in ready.groups for key in group.keys]):
+        keys = [key for group in ready.groups for key in group.keys]
+        if not keys:
             return
         leases, leasing_ns = self._request([*map(LeaseEffect, keys)], is_query=False)
         results: list[FinishEffect] = []
@@ -108,6 +122,8 @@ class MachineSide(Side):
         machine, state = self._machine, self._machine.state
         self._time_ns += int(span.total_seconds()) * SECOND_NS
         self._sessions.clear()  # The sessions expire during the day.
+        # Apply TIME entries until no job runs and no timer is due. A job (`context.for_each`) takes
+        # as many steps as an entry's body grants it. An empty body fires the timers.
         while True:
             due_ns = state.timers.next_deadline_ns
             if job := next((job for job in state.jobs if job.id in state.jobs.running), None):
@@ -133,31 +149,41 @@ class MachineSide(Side):
         outputs = machine.apply_entry(machine.state.index + 1, self._time_ns, kind, body)
         cpu_ns = thread_time_ns() - began_ns
         if self._uncollected_bytes >= COLLECTION_BYTES:
-            self._uncollected_bytes, began_ns = 0, thread_time_ns()
+            self._uncollected_bytes = 0
+            began_ns = thread_time_ns()
             machine.collect_garbage(1)
             self.cpu_ns["garbage collection"] += thread_time_ns() - began_ns
         assert not machine.failures.counts and not machine.drops.counts
         return outputs, cpu_ns
 
     def _answer(self, queries: bytes) -> tuple[bytes, int]:
-        run, parts = memoryview(queries), list[bytes]()
+        unanswered, parts = memoryview(queries), list[bytes]()
         began_ns = thread_time_ns()
-        while run:
-            answers, done = self._guard.answer(self._machine, run)
+        while unanswered:
+            answers, consumed_bytes = self._guard.answer(self._machine, unanswered)
             parts.append(answers)
-            run = run[done:]
+            unanswered = unanswered[consumed_bytes:]
         cpu_ns = thread_time_ns() - began_ns
         return b"".join(parts), cpu_ns
 
     def _request(self, requests: Sequence[object], *, is_query: bool) -> tuple[list[Any], int]:
-        run = b"".join(self._system_slot(request, is_query) for request in requests)
-        outputs, cpu_ns = self._answer(run) if is_query else self._apply(EntryKind.COMMANDS, run)
+        """Send system requests, all of one class, and decode their replies."""
+        slots = b"".join(self._system_slot(request, is_query) for request in requests)
+        if is_query:
+            outputs, cpu_ns = self._answer(slots)
+        else:
+            outputs, cpu_ns = self._apply(EntryKind.COMMANDS, slots)
         reply_type: Any = reply_types(type(requests[0]))[0]
         return [decode(body, type=reply_type) for body in _replies(outputs)], cpu_ns
 
     # Slots
 
     def _slot_of(self, call: Call, *, is_query: bool) -> bytes:
+        """Encode a call in the form that its real sender would use.
+
+        A web server sends a query as a live one, and a command in the caller's own session. A
+        Python client that passes `caller=` wraps the call in `AskAs` or `QueryAs`.
+        """
         cls, key, caller, method, *arguments = call
         if cls is None:
             return self._function_slot(getattr(self.app, method)(*arguments))
@@ -174,17 +200,20 @@ class MachineSide(Side):
         return self._system_slot(wrapper(caller, by_name(command, message.__class__)), is_query)
 
     def _function_slot(self, message: object) -> bytes:
-        (id, body), version = self._machine.app.encode(message), message_version(message.__class__)
+        """Encode a query that is a function, and so has no actor's key."""
+        id, body = self._machine.app.encode(message)
+        version = message_version(message.__class__)
         return padded(pack_command(id, QUERY_SESSION, 1, 1, b"", body, version, SlotType.QUERY))
 
     def _system_slot(self, request: object, is_query: bool) -> bytes:
-        body, number = encode_body(request), message_version(type(request))
+        body, version = encode_body(request), message_version(type(request))
         if is_query:
-            slot = pack_command(SYSTEM, QUERY_SESSION, 1, 1, b"", body, number, SlotType.QUERY)
+            slot = pack_command(SYSTEM, QUERY_SESSION, 1, 1, b"", body, version, SlotType.QUERY)
             return padded(slot)
-        return self._command_slot((SYSTEM, b"", body, number), "")
+        return self._command_slot((SYSTEM, b"", body, version), "")
 
     def _command_slot(self, message: Message, caller: str) -> bytes:
+        """Encode the next command of the caller's session, and open that session if need be."""
         if caller not in self._sessions:
             session = self._machine.state.index.to_bytes(16, "little")
             opening = pack_command(0, session, 0, 0, caller.encode(), b"", type_=SlotType.OPEN)

@@ -1,4 +1,11 @@
-"""A marketplace: stock with reservations, checkout with compensation, refunds and weekly payouts."""
+"""A marketplace: stock with reservations, checkout with compensation, refunds and weekly payouts.
+
+A checkout reserves stock and opens an `Order`, which must be paid in time. The order then starts
+*effects*, which are calls of outside services: a charge, and after that the shipment. An effect's
+result arrives in an `on_result` method, or `GaveUp` does if the outcome is unknown. If the order
+cannot be completed, its stock is released and any charge is reversed. Sellers earn when an order
+is shipped, and `Platform` pays them each Monday.
+"""
 # This app was written without a type checker, and stays as it was:
 # pyright: reportGeneralTypeIssues=false, reportArgumentType=false
 # pyright: reportAttributeAccessIssue=false, reportUnknownMemberType=false

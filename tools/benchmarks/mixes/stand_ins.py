@@ -3,6 +3,9 @@
 They cost as little as still lets the handlers run: there are no messages, checks or undo log. A
 lookup (`find` or `count`) costs almost nothing, since it only repeats an answer. A `Recorder` has
 computed those answers in an earlier, untimed run of the same calls.
+
+`stand_ins`, at the end, collects the replacements. The main ones are `Context` and the class that
+`actor_base` makes. The context only notes timers, effects and visits, and floor_side.py runs them.
 """
 
 from collections import defaultdict, deque
@@ -27,7 +30,8 @@ OPERATORS: dict[str, Callable[[Any, Any], bool]] = {"": eq, "gte": ge, "lt": lt}
 
 
 class Context:
-    """The context that all actors share. `actor` is the last actor that has asked for it."""
+    """The context that all actors share. `actor` is the last actor that has read `self.context`,
+    and so is the owner of a timer or an effect that is being started."""
 
     def __init__(self) -> None:
         self.now, self.last_id = START, 0
@@ -35,7 +39,10 @@ class Context:
         self.actor: object = None
         self.timers: dict[int, Timer] = {}
         self.effects: list[tuple[object, object]] = []
+        """The pending effects, as (the actor that has started the effect, the effect)."""
         self.visits: list[tuple[object, Message]] = []
+        """The calls that `for_each` has queued, as (actor, message)."""
+        # Emitting an event is one call of C, and keeps only the last event.
         self.emit = deque[object](maxlen=1).append
         self.job = SimpleNamespace(is_complete=True)
 
@@ -50,6 +57,7 @@ class Context:
         """Set a recurring timer. Any `cron` is taken for Monday at 05:00, the apps' only one."""
         self.last_id = id = self.last_id + 1
         first = timedelta(days=-self.now.weekday() % 7, hours=5) if cron else every
+        # A timer is due one delay after it was set, so backdate it to be due after `first`.
         self.timers[id] = self.now + first - every, every, self.actor, message, True
         return id
 
@@ -61,7 +69,8 @@ class Context:
         return key
 
     def for_each(self, message: Message, then: Message, **filters: object) -> None:
-        actors = message[0].find(**filters) if filters else message[0].instances.values()
+        cls = message[0]
+        actors = cls.find(**filters) if filters else cls.instances.values()
         self.visits += [(actor, message) for actor in actors]
         self.visits.append((self.actor, then))
 
@@ -77,7 +86,8 @@ class Effect(Generic[T]):
 
 class ActorClass(type):
     """A metaclass under which a timer or an internal command makes a message when it is called on
-    its class. A property of the metaclass does that without slowing the calls on an instance."""
+    its class: `Order.expire()` returns a `Message`, while `order.expire()` runs the method. A
+    property of the metaclass does that without slowing the calls on an instance."""
 
     def __init__(cls, _name: str, _bases: object, members: dict[str, Any], **_: object) -> None:
         for name, member in members.items():
@@ -104,7 +114,10 @@ def actor_base(context: Context, answers: Iterator[Any]) -> Any:
             cls.instances: dict[object, Any] = {}
             cls.allow = allow
             defaults = [(name, getattr(cls, name, None)) for name in get_annotations(cls)]
-            cls.mutable = [pair for pair in defaults if type(pair[1]) in (list, dict, set)]
+            # Each instance needs its own copy of these defaults.
+            cls.mutable = [
+                (name, default) for name, default in defaults if type(default) in (list, dict, set)
+            ]
 
         def __init__(self, key: object) -> None:
             self.key = key
@@ -142,7 +155,9 @@ class Recorder:
     def __init__(self) -> None:
         self.answers: list[object] = []
         self._groups = defaultdict[tuple[type, str, object], list[Any]](list)
+        """An index of the actors, by (class, filter's name, value)."""
         self._grouped = defaultdict[tuple[type, str], int](int)
+        """How many actors that index holds, by (class, filter's name)."""
 
     def attach(self, base: Any) -> None:
         """Take over the lookups of an `actor_base`."""
@@ -169,16 +184,24 @@ class Recorder:
     def _matching(self, cls: Any, filters: dict[str, object]) -> list[Any]:
         """Return the actors that meet the filters. To avoid a full scan, actors are indexed by the
         first filter's field. In these apps that field never changes, so only the actors that are
-        new since the last call have to be added."""
+        new since the last call have to be added.
+
+        A filter is named `field` to test equality, or else `field__operator`, as in `starts__lt`.
+        """
         actors = cls.instances.values()
         first = next(iter(filters), None)
         if first and first.partition("__")[2] in ("", "startswith"):
-            for actor in islice(reversed(actors), len(actors) - self._grouped[cls, first]):
+            new_count = len(actors) - self._grouped[cls, first]
+            for actor in islice(reversed(actors), new_count):
                 value = actor.key[:1] if first == "key__startswith" else getattr(actor, first)
                 self._groups[cls, first, value].append(actor)
             self._grouped[cls, first] = len(actors)
             actors = self._groups[cls, first, filters[first]]
-        return [actor for actor in actors if all(_meets(actor, *each) for each in filters.items())]
+        return [
+            actor
+            for actor in actors
+            if all(_meets(actor, name, value) for name, value in filters.items())
+        ]
 
 
 def _meets(actor: Any, condition: str, value: Any) -> bool:
@@ -205,6 +228,7 @@ def _first_argument(first: object = None, *_: object, **_options: object) -> obj
 
 
 def _record(cls: type[object] | None = None, **_: object) -> object:
+    """Make a dataclass, whether used as `@effect` or with options, as `@effect(...)`."""
     return dataclass(cls) if cls else _record
 
 

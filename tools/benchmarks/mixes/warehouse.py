@@ -1,4 +1,10 @@
-"""A warehouse and parcel-delivery back end."""
+"""A warehouse and parcel-delivery back end.
+
+An `Order` reserves stock, and is then paid, picked, packed, handed to a carrier and delivered, in
+the order of `Status`. Each step needs a member of staff with the right role. Charges, labels and
+refunds are *effects*: calls of outside services, whose results arrive in `on_result` methods.
+`GaveUp` means that the outcome is unknown. Each carrier's parcels are invoiced weekly.
+"""
 # This app was written without a type checker, and stays as it was:
 # pyright: reportGeneralTypeIssues=false, reportOptionalMemberAccess=false
 

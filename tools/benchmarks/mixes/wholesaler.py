@@ -1,6 +1,15 @@
 """The nine tables and five transactions of TPC-C, written from leftfold's manual and not tuned.
 
 One class for each table, and one actor for each row. Clause numbers refer to revision 5.11.
+
+TPC-C is a standard benchmark for databases. Each warehouse stocks all items, and serves ten
+districts of customers. Four transactions are methods of `District`: `new_order`, `payment`,
+`order_status` and `stock_level`. The fifth is `Warehouse.delivery`. The invariants are the
+standard's numbered consistency conditions, and `Load` inserts the initial rows.
+
+The odd constants and names are the standard's. `w`, `d` and `c` number a warehouse, a district and
+a customer, and `ytd` means year to date. The credit "GC" is good and "BC" is bad. An item's brand
+is "B" for a brand name, or "G" for generic. `Item.at(key)` creates the actor if it does not exist.
 """
 
 from collections import Counter, defaultdict

@@ -4,6 +4,9 @@ Each is compared with a *floor*, the simplest comparable work. Most commands mus
 their floor is a replica's restart from that log. For a command that writes JSON, the floor is
 msgspec reading and writing the same lines. For one that fills PostgreSQL's tables, it is COPY. The
 mirror replays the log and fills tables, so its floor is a restart plus COPY.
+
+A `Subject` is the app to measure (apps.py), whose actors are of the class `Item`. Each result is a
+`Row`: a name, an amount, its unit, the floor's name, and the floor's amount.
 """
 
 import asyncio
@@ -69,6 +72,7 @@ def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
 def measure_upgrade(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
     """Measure `upgrade --check` against a restart, for a release that changes no answer."""
     with _loaded(project, subject, actors) as bench:
+        # The new release only rewords a rejection.
         release = project / "release"
         release.mkdir()
         (release / "measured.py").write_text(subject.source.replace(REASON, "no"))
@@ -100,21 +104,22 @@ class Bench:
     replica: Child
 
     def load(self, actors: int) -> None:
-        """Open the actors."""
+        """Create the actors, by importing a file with an `Item.open` command for each."""
         key, fields = self.subject.key, self.subject.fields
         with (self.project / "opening.jsonl").open("w") as file:
             for number in range(actors):
                 line = {"key": key(number), "message": "Item.open", "fields": fields(number)}
                 print(json.dumps(line), file=file)
         # After this first export, the replica retains all later events for the next one.
-        leftfold(self.project, self._export("events.jsonl"))
+        leftfold(self.project, self._export_command("events.jsonl"))
         leftfold(self.project, f"import {APP} --from opening.jsonl --once --dir data")
 
     def restart_s(self) -> float:
         """Kill the replica, let it replay its log, and return the CPU time of that."""
         self.replica.kill()
         self.replica.start()
-        # The other processes spin, so their time says nothing.
+        # Count only the supervisor and the logic process, which replays. The replica's other
+        # processes spin while they wait, so their CPU time says nothing about the work.
         pids = self.replica.process.pid, read_status(self.replica.directory)["pids"]["logic"]
         return sum(map(cpu_time_ns, pids)) / 1e9
 
@@ -136,13 +141,9 @@ class Bench:
 
     def writing_json(self) -> Iterator[Row]:
         """Measure `log`, and an export to a file."""
-        costs = {
-            "log": ("log.jsonl", leftfold(self.project, "log data", "log.jsonl")),
-            "export to a file": (
-                "events.jsonl",
-                leftfold(self.project, self._export("events.jsonl")),
-            ),
-        }
+        log_cost = leftfold(self.project, "log data", "log.jsonl")
+        export_cost = leftfold(self.project, self._export_command("events.jsonl"))
+        costs = {"log": ("log.jsonl", log_cost), "export to a file": ("events.jsonl", export_cost)}
         for name, (file, cost) in costs.items():
             floor = cost_of([sys.executable, "-c", RECODE, file], self.project)
             yield Row(name, cost.cpu_s, "s", "msgspec", floor.cpu_s)
@@ -157,7 +158,7 @@ class Bench:
     def _export_rows(self, url: str) -> Row:
         server = server_pid(url)
         before_ns = tree_cpu_ns(server)
-        cpu_s = leftfold(self.project, f"{self._export(url)} --table exported").cpu_s
+        cpu_s = leftfold(self.project, f"{self._export_command(url)} --table exported").cpu_s
         cpu_s += (tree_cpu_ns(server) - before_ns) / 1e9
         return Row("export to PostgreSQL", cpu_s, "s", "COPY", _copy_s(url, "exported"))
 
@@ -199,7 +200,7 @@ class Bench:
             text=True,
         )
 
-    def _export(self, sink: str) -> str:
+    def _export_command(self, sink: str) -> str:
         return f"export {APP} --to {sink} --once --dir data"
 
 

@@ -66,6 +66,7 @@ class Etcd:
         etcd = program()
         assert etcd is not None
         hosts = [f"127.0.0.{number + 2}" for number in range(NODES)]
+        # Each node has one port for clients, and one for its peers.
         ports = [free_ports(host, 2) for host in hosts]
         self.addresses = [(host, client) for host, (client, _) in zip(hosts, ports, strict=True)]
         listening = [(host, peer) for host, (_, peer) in zip(hosts, ports, strict=True)]
@@ -158,8 +159,9 @@ class Etcd:
                 links[link.fileno()], buffers[link.fileno()] = link, b""
                 poller.register(link.fileno(), select.EPOLLIN)
             began_s = time.perf_counter()
-            waiting = iter(requests)
-            for link, request in zip(links.values(), waiting, strict=False):
+            # Each connection sends one request now, and another whenever it gets its answer.
+            unsent = iter(requests)
+            for link, request in zip(links.values(), unsent, strict=False):
                 link.sendall(request)
             answered = 0
             while answered < commands:
@@ -174,7 +176,7 @@ class Etcd:
                     if _is_complete(buffers[fd]):
                         buffers[fd] = b""
                         answered += 1
-                        request = next(waiting, b"")
+                        request = next(unsent, b"")
                         if request:
                             links[fd].sendall(request)
             return commands / (time.perf_counter() - began_s)
@@ -203,6 +205,7 @@ def _is_complete(answer: bytes) -> bool:
 
 
 def _ask(host: str, port: int, path: str, data: bytes) -> dict[str, Any] | None:
+    """Post a request to a node. Returns its JSON answer, or None if the request fails."""
     link = http.client.HTTPConnection(host, port, timeout=1.0)
     try:
         link.request("POST", path, data, HEADERS)

@@ -98,11 +98,13 @@ class Installation:
 
     def serve(self, name: str, port: int, *settings: str) -> AbstractContextManager[Server]:
         """Run a server on a data directory."""
+        # An empty -k turns off the Unix socket.
         options = ["-h127.0.0.1", f"-p{port}", "-k", "", *(f"-c{each}" for each in settings)]
         command = self._command("postgres", f"-D{name}", *options)
         return server(command, self.scratch / f"{name}.log", signal.SIGQUIT)
 
     def _command(self, program: str, *arguments: str) -> list[str]:
+        """Return the command line of one of PostgreSQL's programs, which lie beside `initdb`."""
         initdb = _initdb()
         assert initdb is not None
         as_user = [sys.executable, "-P", "-c", START_AS_USER, str(os.getpid()), str(self.user)]

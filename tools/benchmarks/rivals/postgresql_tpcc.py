@@ -3,6 +3,11 @@
 Both use READ COMMITTED and prepared statements, and return the records that leftfold's app returns.
 An order that is rolled back returns None. In the SQL, w, d, c, o and i are the numbers of a
 warehouse, a district, a customer, an order and an item. postgresql_tpcc.sql defines the tables.
+
+`Procedures` and `Statements` each have a method for each of the five transactions, which `__call__`
+finds by name. mixes/wholesaler.py has the same logic in plain Python. In the arguments, `key` is
+the district as (w, d), `who` is a customer's number or last name, and `home` is the customer's own
+district. The tables' `ytd` means year to date, and the credit 'BC' means bad credit.
 """
 
 from collections.abc import Iterable
@@ -75,6 +80,7 @@ def _columns(table: str, row: Row) -> list[Any]:
 
 
 def _receipt(row: Row) -> Receipt:
+    """Make a receipt from a row, in which each address is an array."""
     values: list[Any] = [Address(*value) if value.__class__ is list else value for value in row]
     return Receipt(*values)
 
@@ -111,10 +117,11 @@ class Procedures(Terminal):
             return None
 
     async def _new_order(self, key: DistrictKey, who: int, wanted: list[Wanted]) -> Confirmation:
-        items = [each.item for each in wanted]
-        others = [each.supplier for each in wanted], [each.quantity for each in wanted]
+        items = [line.item for line in wanted]
+        suppliers = [line.supplier for line in wanted]
+        quantities = [line.quantity for line in wanted]
         call = "select * from new_order($1, $2, $3, $4, $5, $6)"
-        row = await self._one(call, (*key, who, items, *others))
+        row = await self._one(call, (*key, who, items, suppliers, quantities))
         # The columns from 8 on are arrays, with one element for each line.
         return Confirmation(*row[:8], lines=[*map(ConfirmedLine, items, *row[8:])])
 
@@ -127,6 +134,7 @@ class Procedures(Terminal):
     async def _order_status(self, key: DistrictKey, who: int | str) -> Status:
         call = "select * from order_status($1, $2, $3, $4)"
         row = await self._one(call, (*key, *_number_and_name(who)))
+        # The columns from 6 on are arrays, with one element for each line.
         return Status(*row[:6], lines=[StatusLine(*line) for line in zip(*row[6:], strict=True)])
 
     async def _delivery(self, warehouse: int, carrier: int) -> dict[int, int]:
@@ -166,23 +174,31 @@ class Statements(Terminal):
             "returning next_order - 1, tax",
             key,
         )
-        order, is_local = (*key, number), all(each.supplier == key[0] for each in wanted)
+        order = (*key, number)
+        is_local = all(line.supplier == key[0] for line in wanted)
         await self._execute(
             "insert into orders values ($1, $2, $3, $4, now(), null, $5, $6)",
             (*order, who, len(wanted), is_local),
         )
         await self._execute("insert into new_order values ($1, $2, $3)", order)
-        # All transactions lock the stock in one order, so none can deadlock.
-        in_turn = sorted(enumerate(wanted, 1), key=lambda pair: (pair[1].item, pair[1].supplier))
-        confirmed = {at: await self._add_line((*order, at), each) for at, each in in_turn}
-        lines = [confirmed[at] for at in sorted(confirmed)]
+        # All transactions lock the stock sorted by item and supplier, so none can deadlock. The
+        # reply then lists the lines as they were given.
+        numbered = enumerate(wanted, 1)
+        in_lock_order = sorted(numbered, key=lambda pair: (pair[1].item, pair[1].supplier))
+        confirmed = {
+            position: await self._add_line((*order, position), line)
+            for position, line in in_lock_order
+        }
+        lines = [confirmed[position] for position in sorted(confirmed)]
         total = sum(line.amount for line in lines) * (1 - discount) * (1 + tax + district_tax)
         total = total.quantize(CENT, ROUND_HALF_UP)
         return Confirmation(number, now, last, credit, discount, tax, district_tax, total, lines)
 
     async def _add_line(self, key: Row, wanted: Wanted) -> ConfirmedLine:
+        """Take one line's stock, and store the line. `key` is (w, d, o, the line's number)."""
         item, supplier, quantity = wanted.item, wanted.supplier, wanted.quantity
-        if not (row := await self._one("select name, price, data from item where i = $1", (item,))):
+        row = await self._one("select name, price, data from item where i = $1", (item,))
+        if not row:  # TPC-C has some orders name an unknown item on purpose.
             raise self._psycopg.Rollback
         name, price, data = row
         left, stock_data, info = await self._one(TAKE_STOCK, (supplier, item, quantity, *key[:2]))
@@ -190,6 +206,7 @@ class Statements(Terminal):
             "insert into order_line values ($1, $2, $3, $4, $5, $6, null, $7, $8, $9)",
             (*key, item, supplier, quantity, quantity * price, info),
         )
+        # "B" is a brand name, and "G" generic.
         brand = "B" if "ORIGINAL" in data and "ORIGINAL" in stock_data else "G"
         return ConfirmedLine(item, name, left, brand, price, quantity * price)
 
@@ -197,8 +214,10 @@ class Statements(Terminal):
         self, key: DistrictKey, home: DistrictKey, who: int | str, amount: Decimal
     ) -> Receipt:
         customer = await self._customer(home, who)
-        note = f"{customer[2]} {home[1]} {home[0]} {key[1]} {key[0]} {amount}|"
-        number, now, *details = await self._one(CHARGE_CUSTOMER, (*customer, amount, note))
+        _, _, customer_number = customer
+        # A customer with bad credit gets this note of the payment in the column `data`.
+        note = f"{customer_number} {home[1]} {home[0]} {key[1]} {key[0]} {amount}|"
+        payment_number, now, *details = await self._one(CHARGE_CUSTOMER, (*customer, amount, note))
         district, district_address = await self._one(
             "update district set ytd = ytd + $3 where (w, d) = ($1, $2) returning name, address",
             (*key, amount),
@@ -209,9 +228,9 @@ class Statements(Terminal):
         )
         await self._execute(
             "insert into history values ($1, $2, $3, $4, $5, $6, now(), $7, $8)",
-            (*customer, number, *key, amount, f"{warehouse}    {district}"),
+            (*customer, payment_number, *key, amount, f"{warehouse}    {district}"),
         )
-        return _receipt((customer[2], now, warehouse_address, district_address, *details))
+        return _receipt((customer_number, now, warehouse_address, district_address, *details))
 
     async def _order_status(self, key: DistrictKey, who: int | str) -> Status:
         customer = await self._customer(key, who)
@@ -233,6 +252,7 @@ class Statements(Terminal):
         return Status(*person, *order, lines=[StatusLine(*line) for line in lines])
 
     async def _delivery(self, warehouse: int, carrier: int) -> dict[int, int]:
+        # Let one delivery run at a time in a warehouse, since two would take the same oldest order.
         await self._execute("select pg_advisory_xact_lock($1)", (warehouse,))
         delivered: dict[int, int] = {}
         for district in DISTRICTS:

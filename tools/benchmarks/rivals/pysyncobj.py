@@ -52,6 +52,7 @@ def measure(
         for number in range(NODES):
             settings = {
                 "parent": os.getpid(),
+                # The node's own address comes first.
                 "addresses": [*addresses[number:], *addresses[:number]],
                 "journal": str(directory / f"journal-{number}") if journal else None,
                 "batched": batched,
@@ -85,6 +86,7 @@ def measure(
 
 
 def _first_line(processes: list[subprocess.Popen[bytes]]) -> list[int]:
+    """Wait for the line of results. Only the leader prints one, and any node may be the leader."""
     with selectors.DefaultSelector() as selector:
         for process in processes:
             assert process.stdout is not None
@@ -92,7 +94,8 @@ def _first_line(processes: list[subprocess.Popen[bytes]]) -> list[int]:
         ready = selector.select(READY_S + RUN_S)
         if not ready:
             raise OperatorError("PySyncObj did not finish in time.")
-        line: bytes = ready[0][0].data.stdout.readline()
+        key, _ = ready[0]
+        line: bytes = key.data.stdout.readline()  # `data` is the node's process.
     if not line:
         raise OperatorError("A PySyncObj node exited before it had measured anything.")
     times_ns: list[int] = json.loads(line)
@@ -172,6 +175,7 @@ def main() -> None:
         raise OperatorError(client.failure)
     sys.stdout.write(json.dumps([*client.took_ns, elapsed_ns]) + "\n")
     sys.stdout.flush()
+    # Keep running until the parent has read the results, and kills all nodes.
     while True:
         node.doTick(TICK_S)
 

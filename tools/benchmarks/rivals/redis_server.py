@@ -63,18 +63,14 @@ def benchmark(
     """Run redis-benchmark on `keys` random keys, or on one. Raises OperatorError if it fails."""
     program = shutil.which("redis-benchmark")
     assert program is not None
-    numbers = (
-        "-c",
-        str(clients),
-        "-P",
-        str(pipeline),
-        "-n",
-        # With a partial pipeline left over, redis-benchmark occasionally reports a failure.
-        str(requests + -requests % pipeline),
-        *(("-r", str(keys)) if keys else ()),
-    )
+    # Round up to whole pipelines. With a partial pipeline left over, redis-benchmark occasionally
+    # reports a failure.
+    rounded_requests = requests + -requests % pipeline
+    load_options = ["-c", str(clients), "-P", str(pipeline), "-n", str(rounded_requests)]
+    if keys:
+        load_options += ["-r", str(keys)]
     result = subprocess.run(
-        [program, "-h", LOOPBACK, "-p", str(port), "-t", test.lower(), "--csv", *numbers],
+        [program, "-h", LOOPBACK, "-p", str(port), "-t", test.lower(), "--csv", *load_options],
         capture_output=True,
         text=True,
         check=False,
@@ -154,6 +150,7 @@ class Server:
         line = self.line()
         if not line.startswith(b"$"):
             return line
+        # A bulk string is "$LENGTH" on one line, then its content, and then two bytes of line end.
         length = int(line[1:])
         while len(self._received) < length + 2:
             self._receive()
