@@ -7,6 +7,10 @@ Installing and starting are left to the operator (see docs/operations/).
 The options `worker`, `web` and `fix` have three values: True or False if the operator has chosen,
 and None to decide by the app and leftfold.toml. *Spare* hosts are names for replicas that may be
 added later. The *routes* are the app's own HTTP routes, which run as a separate service.
+
+`deploy` first gathers the options and the project's settings in a `Deployment`. The platform's
+module in tools/deployment/ turns that into the texts of the files (`_files`). With --to, `_write`
+stores them, and `_write_secrets` adds the certificates and tokens, which are never printed.
 """
 
 import contextlib
@@ -57,8 +61,10 @@ LOCAL_BACKUPS = {
     "compose": "on the machine that they protect",
     "kubernetes": "on the volumes that they protect",
 }
+"""Where each platform keeps the backups if --backup is BESIDE_DATA, in words for the operator."""
 BESIDE_DATA = "beside-data"
 NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# password = "..."'
+"""The first content of the FIX acceptors' file of members."""
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
     "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
@@ -168,11 +174,11 @@ def deploy(
         _require_defaults(options)
     wants_worker = bool(worker or worker_module)
     name = name or app.partition(":")[0].rpartition(".")[2].lower().replace("_", "-")
-    names = _host_names(platform, name, namespace)
-    hosts = host or names[:INITIAL_REPLICAS]
+    default_hosts = _host_names(platform, name, namespace)
+    hosts = host or default_hosts[:INITIAL_REPLICAS]
     file = SettingsFile.find()
     file.app_values()  # This call refuses a value that no setting can have.
-    settings = configured(run, file)
+    settings = configured(run, file)  # The options of `leftfold run`, from the file and variables.
     if web is not False:
         check_server_settings(web_command, "web", file)
     routes = own_routes(file)
@@ -181,7 +187,7 @@ def deploy(
     services = tuple(services_of(file.tables, {"web": web, "fix": fix}))
     services = _with_web_options(services, platform, site, proxy, processes)
     backup = backup or _carried_backup(file, platform)
-    shared = {name: settings[name] for name in SHARED if name in settings and name != "backup"}
+    shared = _shared_settings(settings)
     deployment = Deployment(
         app,
         name,
@@ -195,17 +201,17 @@ def deploy(
         site=site,
     )
     if to is not None and worker is None and not wants_worker:
-        _refuse_broken_app(app)
+        _refuse_broken_app(app)  # Only the app can say whether the written files need a worker.
     left_out = _left_out(settings, deployment)
     warnings = [*_warnings_about(app), *_warnings_about_proxy(deployment, platform, proxy)]
     if platform != "systemd":
-        deployment = _in_containers(deployment, spare_hosts=names[INITIAL_REPLICAS:])
-        warnings += filter(None, [obstacle_to_installing()])
+        deployment = _in_containers(deployment, spare_hosts=default_hosts[INITIAL_REPLICAS:])
+        warnings += filter(None, [obstacle_to_installing()])  # Adds the obstacle, if there is one.
     if worker is not False:
-        found = worker_for(
+        planned_worker = worker_for(
             app, worker_module, worker_grace_s, is_required=wants_worker, warn=warnings.append
         )
-        deployment = evolve(deployment, worker=found)
+        deployment = evolve(deployment, worker=planned_worker)
     files = _files(deployment, platform, to or Path("."), options)
     if not backup:
         raise _where_backups_go(platform)
@@ -222,6 +228,12 @@ def deploy(
         _print_next_steps(to, files, deployment, platform)
 
 
+def _shared_settings(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings that are the same on all replicas, such as limits and retention. The
+    backups' location is left out, since `deploy` decides that separately."""
+    return {name: settings[name] for name in SHARED if name in settings and name != "backup"}
+
+
 def _in_containers(deployment: Deployment, spare_hosts: tuple[str, ...]) -> Deployment:
     """Return the deployment with what only an image and its containers need."""
     data_files = tuple(data_files_of(deployment.app))
@@ -233,6 +245,7 @@ def _in_containers(deployment: Deployment, spare_hosts: tuple[str, ...]) -> Depl
 def _files(
     deployment: Deployment, platform: str, folder: Path, options: KubernetesOptions
 ) -> dict[str, str]:
+    """Return the text of each file, by its path within the deployment's folder."""
     if platform == "systemd":
         return systemd_files(deployment)
     if platform == "compose":
@@ -252,7 +265,7 @@ def _with_web_options(
     proxies: tuple[str, ...],
     processes: int | None,
 ) -> tuple[Service, ...]:
-    """The services, with these options in the settings of the web server."""
+    """Return the services, with --site, --proxy and --processes in the web server's settings."""
     web = next((service for service in services if service.name == WEB.name), None)
     if web is None:
         if site or proxies or processes:
@@ -262,19 +275,22 @@ def _with_web_options(
         return services
     if platform == "compose" and site:
         proxies = proxies or DOCKER_NETWORKS
-    public = web.adding("trusted-proxy", proxies)
+    new_web = web.adding("trusted-proxy", proxies)
     if site:
-        public = public.adding("origin", [f"https://{site.lower()}"])
+        new_web = new_web.adding("origin", [f"https://{site.lower()}"])
     if processes:
-        public = evolve(public, settings={**public.settings, "processes": processes})
-    TrustedProxies(proxies, "--proxy")  # This call refuses whatever is not an address or a network.
+        new_web = evolve(new_web, settings={**new_web.settings, "processes": processes})
+    # These two calls only validate: they refuse whatever is not an address or a network.
+    TrustedProxies(proxies, "--proxy")
     TrustedProxies(web.trusted_proxies)
-    return tuple(public if service is web else service for service in services)
+    return tuple(new_web if service is web else service for service in services)
 
 
 def _warnings_about_proxy(
     deployment: Deployment, platform: str, proxies: tuple[str, ...]
 ) -> Iterator[str]:
+    """Yield a warning for each thing that the reverse proxy in front of the web servers needs, and
+    that the operator has not given: the site's name, and the proxy's own address."""
     if deployment.web is None:
         return
     if platform == "compose" and not deployment.site:
@@ -321,8 +337,8 @@ def _refuse_broken_app(app: str) -> None:
 
 
 def _warnings_about(app: str) -> list[str]:
-    """Return the warnings about the app's declarations, if it can be loaded here. A deployment does
-    not need that."""
+    """Return the warnings about the app's declarations. If the app cannot be imported here, that is
+    only a warning too, since the files can be generated without its code."""
     try:
         with contextlib.redirect_stdout(sys.stderr):
             return declaration_warnings(load_app(app))
@@ -377,6 +393,7 @@ def _print_next_steps(
 
 
 def _require_defaults(options: KubernetesOptions) -> None:
+    """Raise OperatorError if an option for Kubernetes was given, on another platform."""
     defaults = asdict(KubernetesOptions())
     for name, value in asdict(options).items():
         if value != defaults[name]:
@@ -384,6 +401,7 @@ def _require_defaults(options: KubernetesOptions) -> None:
 
 
 def _host_names(platform: str, name: str, namespace: str) -> tuple[str, ...]:
+    """Return the default host names: those of the initial replicas, and then the spare ones."""
     numbers = range(INITIAL_REPLICAS + SPARE_REPLICAS)
     if platform == "kubernetes":
         return tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in numbers)
@@ -391,21 +409,27 @@ def _host_names(platform: str, name: str, namespace: str) -> tuple[str, ...]:
 
 
 def _carried_backup(file: SettingsFile, platform: str) -> str:
-    """The project's backup target, if the replicas can reach it. A relative path is a developer's."""
+    """Return the backup target from the project's settings if the deployed replicas can reach it,
+    and otherwise "". They can reach a bucket, and under systemd an absolute path. A relative path
+    is taken to be for the developer's own machine."""
     target = os.environ.get("LEFTFOLD_BACKUP") or file.table("run").get("backup", "")
     is_reachable = target.startswith("s3://") or (platform == "systemd" and target.startswith("/"))
     return target if is_reachable else ""
 
 
 def _left_out(settings: dict[str, Any], deployment: Deployment) -> list[str]:
-    """The project's settings that the deployment lacks or replaces."""
+    """Return the names of the project's settings that the deployment lacks or replaces."""
     carried = {"app", *deployment.run_settings}
-    carried |= {"backup"} if settings.get("backup") == deployment.backup else set[str]()
+    if settings.get("backup") == deployment.backup:
+        carried.add("backup")
     names = [name for name in settings if name not in carried]
-    return names + [f"{one.name}.{name}" for one in deployment.services for name in one.left_out]
+    for service in deployment.services:
+        names += [f"{service.name}.{name}" for name in service.left_out]
+    return names
 
 
 def _write(folder: Path, files: dict[str, str], deployment: Deployment, platform: str) -> None:
+    """Write the files and the secrets to a temporary folder, and then rename it to `folder`."""
     if os.path.lexists(folder):
         raise OperatorError(f"{folder} exists, and may hold a cluster's files: name a new folder.")
     try:
@@ -452,15 +476,15 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
     if deployment.runs_routes:
         _write_routes_secrets(folder, deployment, platform, tokens["gateway"])
     # A container only sees a replaced file if the folder is mounted, not the file.
-    token_file = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
-    token_file.parent.mkdir(exist_ok=True)
+    token_list = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
+    token_list.parent.mkdir(exist_ok=True)
     lines = (f"name={role} role={role} token={secret}" for role, secret in tokens.items())
     _write_secret(
-        token_file, "\n".join(["# The replicas reload this file when it changes.", *lines])
+        token_list, "\n".join(["# The replicas reload this file when it changes.", *lines])
     )
-    access_files = [token_file]
+    access_files = [token_list]
     if deployment.has_fix:
-        access_files.append(token_file.with_name(FIX_MEMBERS))
+        access_files.append(token_list.with_name(FIX_MEMBERS))
         _write_secret(access_files[-1], NO_MEMBERS)
     for host in hosts:
         host_files = [secrets_dir / name for name in ("ca.pem", f"{host}.pem", f"{host}.key")]
@@ -479,13 +503,14 @@ def _write_secrets(folder: Path, deployment: Deployment, platform: str) -> None:
                     *copies,
                     mounted,
                     *access_files,
-                    token_file.parent,
+                    token_list.parent,
                     folder / "leftfold.toml",
                 ):
                     os.chown(path, IMAGE_USER, IMAGE_USER)
 
 
 def _write_routes_secrets(folder: Path, deployment: Deployment, platform: str, token: str) -> None:
+    """Write the environment file that gives the routes their token, for Compose and systemd."""
     token_line = f"LEFTFOLD_TOKEN={token}"
     if platform == "compose":
         _write_secret(folder / "certificates/routes.env", token_line)

@@ -140,14 +140,16 @@ def dev(
         return is_save(Path(path), root, directory, app, is_new=change.name == "added")
 
     with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
+        # This process holds the browsers' socket, so that it stays open during restarts.
         pages = None if web is None else stack.enter_context(ports["web"].listen())
         processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
-        processes.routes = routes and DevRoutes(routes, say)
+        processes.routes = None if routes is None else DevRoutes(routes, say)
         processes.console_port = console_port
         processes.is_insecure = insecure_i_know
         stack.callback(processes.close)
         session = Session(processes, root, last, console)
         stack.callback(session.end_checks)
+        # This yields each set of changed files, and an empty set after POLL_MS without a change.
         saves = watch(
             root,
             watch_filter=is_watched,
@@ -174,6 +176,8 @@ def dev(
 def _server_ports(
     tables: dict[str, Any], web: int | None, routes: OwnRoutes | None
 ) -> dict[str, WantedPort]:
+    """Return the ports of the web server, the FIX acceptor and the app's own routes, as far as they
+    are used. `tables` holds the sections of leftfold.toml."""
     ports: dict[str, WantedPort] = {}
     if web is not None:
         ports["web"] = WantedPort(tables.get("web", {}).get("host", "127.0.0.1"), web, "--web")
@@ -186,8 +190,8 @@ def _server_ports(
 
 
 def _require_same_folder(root: Path) -> None:
-    """Raise OperatorError if the project's folder is gone. A new one of that name is not watched,
-    and may still be being filled."""
+    """Raise OperatorError if the project's folder was removed or replaced. The watch does not carry
+    over to a new folder of the same name, and that folder may not have all its files yet."""
     with contextlib.suppress(OSError):
         if root.samefile("."):
             return
@@ -248,12 +252,15 @@ class Session:
 
     processes: Processes
     root: Path
+    """The project's folder, which is watched."""
     last: int
+    """How many of the last commands the report compares (--last)."""
     console: Console
     offers_reset: bool = field(default=False, init=False)
-    """Whether the saved code loads, but cannot read the data."""
+    """Whether the user may answer `reset`: the saved code loads, but cannot read the data."""
     offers_drop: bool = field(default=False, init=False)
-    """Whether it is refused only because it would drop stored values."""
+    """Whether the user may answer `drop`: the saved code is refused only because it would drop
+    stored values."""
     _is_dropping: bool = field(default=False, init=False)
     """Whether the user has answered `drop`, and `leftfold upgrade --drop-values` has yet to run."""
     _is_starting: bool = field(default=False, init=False)
@@ -264,13 +271,16 @@ class Session:
     """Whether there has been a save. The check at the start reports only the effects on the
     data."""
     _skips: list[str] = field(factory=list[str], init=False)
-    """The commands that have never ended, as INDEX.ORDINAL."""
-    _waiting: tuple[object, float] = field(default=(None, 0.0), init=False)
-    """The check that is awaited, and when to say so."""
+    """The commands that have never ended, as INDEX.ORDINAL. The next restart skips them."""
+    _awaited_check: Check | None = field(default=None, init=False)
+    """The check whose answer is being waited for."""
+    _explain_wait_at_s: float = field(default=0.0, init=False)
+    """When to tell the user about that wait, by the monotonic clock; infinity once that is done."""
     _checks: ForkServer = field(
         default=Factory(lambda self: check_server(self.processes.directory), takes_self=True),
         init=False,
     )
+    """The process from which each check is forked. It has leftfold imported already."""
     _next_check: Check | None = field(default=None, init=False)
     """The check whose verdict on the saved code is still to come."""
     _last_check: Check | None = field(default=None, init=False)
@@ -300,26 +310,30 @@ class Session:
     def _restart_routes_alone(self, saved: Collection[Path]) -> bool:
         """Restart only the service of [routes], if nothing else uses the saved files. Return True
         if the save needs no further action."""
-        processes, running = self.processes, self.processes.routes
+        processes = self.processes
+        service = processes.routes
         try:
             file = SettingsFile.find()
             declared = own_routes(file)
         except OperatorError as error:
-            if running is not None:  # Otherwise the check of the saved code reports it.
-                self._say(f"Not reloaded. {error}")
-            return running is not None
-        if declared != (running and running.routes):
+            if service is None:
+                return False  # The check of the saved code reports the error.
+            self._say(f"Not reloaded. {error}")
+            return True
+        served = None if service is None else service.routes
+        if declared != served:
             self._say("[routes] has changed. To use it, stop `leftfold dev` and run it again.")
-        if running is None or not processes.is_ready:
+        if service is None or not processes.is_ready:
             return False
         caller = processes.caller or str(file.table("web").get("caller", ""))
-        if not running.is_sole_user(saved, self.root, [processes.app, caller]):
+        if not service.is_sole_user(saved, self.root, [processes.app, caller]):
             return False
-        running.restart()
+        service.restart()
         return True
 
     def poll(self) -> None:
-        """Do what is due between saves."""
+        """Move the last save on to its next stage if it is ready, and read the user's answer to an
+        offer."""
         self._explain_long_wait()
         if self._next_check is not None:
             self._poll_verdict(self._next_check)
@@ -329,7 +343,7 @@ class Session:
             if self._last_check is not None:
                 self._last_check.request_report()
             elif self._has_log():
-                self._checks.prepare()
+                self._checks.prepare()  # So that the next save's check starts at once.
             self._write_types()
         self._poll_report()
         self._poll_offer()
@@ -343,20 +357,25 @@ class Session:
     def _explain_long_wait(self) -> None:
         """Say so when a check takes long. A check cannot tell slow code from an endless loop, so it
         is left to run."""
-        check = self._next_check or (None if self._is_starting else self._last_check)
-        if check is not self._waiting[0]:
-            self._waiting = check, time.monotonic() + SILENT_S_MAX
-        elif check is not None and time.monotonic() >= self._waiting[1]:
-            self._waiting = check, math.inf
-            what, where = (
-                ("loading the saved code and the state", "an import, an upcaster or a migration")
-                if check is self._next_check
-                else ("comparing the last commands", "a handler")
-            )
-            self._say(f"Still {what}. If {where} has an endless loop, correct it and save again.")
+        check = self._next_check
+        if check is None and not self._is_starting:  # A report is only requested after the start.
+            check = self._last_check
+        if check is not self._awaited_check:
+            self._awaited_check = check
+            self._explain_wait_at_s = time.monotonic() + SILENT_S_MAX
+        elif check is not None and time.monotonic() >= self._explain_wait_at_s:
+            self._explain_wait_at_s = math.inf
+            if check is self._next_check:
+                task = "loading the saved code and the state"
+                suspect = "an import, an upcaster or a migration"
+            else:
+                task = "comparing the last commands"
+                suspect = "a handler"
+            self._say(f"Still {task}. If {suspect} has an endless loop, correct it and save again.")
 
     def _poll_offer(self) -> None:
-        """Act on an answer to the last offer."""
+        """Act on an answer to the last offer. A `drop` takes two calls: the first restarts the
+        replica, and a later one drops the values, once the replica is ready."""
         answer = _typed_line() if self.offers_reset else None
         if answer == "reset":
             self.reset()
@@ -392,11 +411,13 @@ class Session:
     def _restart(self) -> None:
         self.processes.stop()
         # A command that was only slow may have been answered since the check.
-        skips, self._skips = unfinished(self.processes.directory, self._skips), []
+        skips = unfinished(self.processes.directory, self._skips)
+        self._skips = []
         self.processes.start(skips)
         self._is_starting = self._has_started = True
 
     def _write_types(self) -> None:
+        """Regenerate the TypeScript files that `leftfold types` has written in the project."""
         for path, is_bigint in type_files(self.root):
             options = ["--bigint"] if is_bigint else []
             generated = self._run("types", self.processes.app, *options)
@@ -405,6 +426,8 @@ class Session:
                 path.write_bytes(generated.stdout)
 
     def _has_log(self) -> bool:
+        """Tell whether the directory holds a replica that has created its journal. The file
+        FRESH_NAME exists until then."""
         directory = self.processes.directory
         return (directory / IDENTITY_NAME).exists() and not (directory / FRESH_NAME).exists()
 
@@ -438,16 +461,18 @@ class Session:
             self._say(f"Not reloaded. {error}")
         else:
             if not refusal:
-                if self._skips:  # The report would replay them.
+                if self._skips:
+                    # There is no report, since its replay would get stuck in these commands.
                     self._end_next_check()
-                self._last_check, self._next_check = self._next_check, None
+                self._last_check = self._next_check
+                self._next_check = None
                 self._restart()
                 return
             self._offer_remedies(refusal)
         self._keep_running_code()
 
     def _skip(self, position: str) -> None:
-        """Check the saved code again, without this command."""
+        """Add the endless command at this position to `_skips`, and check the saved code again."""
         if position in self._skips:
             self._say(f"The log cannot be replayed past {position}, even if that is skipped.")
             self._say("To start with empty data, run `leftfold dev --fresh`.")
@@ -462,8 +487,8 @@ class Session:
         self._check_saved_code()
 
     def _keep_running_code(self) -> None:
-        """Keep the running code after a failed check. If none runs yet, a replica may still serve
-        the build that the log has."""
+        """Keep the running code after a failed check. If no replica runs yet, start one anyway: it
+        may be able to serve the earlier build of the app that is stored in its log."""
         self._end_next_check()
         if not self._has_started:
             self._restart()
@@ -474,7 +499,9 @@ class Session:
             self._next_check = None
 
     def _offer_remedies(self, refusal: str) -> None:
-        self.offers_reset, self.offers_drop = True, error_texts.would_drop_values(refusal)
+        """Say why the saved code cannot read the state, and offer `reset` and perhaps `drop`."""
+        self.offers_reset = True
+        self.offers_drop = error_texts.would_drop_values(refusal)
         how = "type `reset` and Enter" if _has_keyboard() else "run `leftfold dev --fresh`"
         self._say(f"The saved code cannot load the state: {refusal.removesuffix('.')}.")
         if self.offers_drop and _has_keyboard():
@@ -482,6 +509,7 @@ class Session:
         self._say(f"Change the code and save again, or {how} to start with empty data.")
 
     def _poll_report(self) -> None:
+        """Show the report of `_last_check` if it has arrived, and then end that check."""
         if self._last_check is None:
             return
         try:
@@ -504,6 +532,7 @@ class Session:
             self._last_check = None
 
     def _run(self, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+        """Run another `leftfold` command in the project's folder, and wait for it."""
         return subprocess.run(
             [sys.executable, "-P", "-m", "leftfold.tools", *arguments],
             cwd=self.root,
@@ -517,8 +546,10 @@ class Session:
         self.processes.say(line)
 
     def show(self, result: dict[str, Any]) -> None:
-        """Print what the check has found."""
+        """Print a check's report, which is an `UpgradeCheck.to_dict()`."""
         print_effects_on_data(self.console, result)
+        # "replay" compares the old code, run here, with what clients received. The rest of the
+        # report compares the new code with the old.
         replay = result["replay"]
         if replay["different"] or replay["state"]["different_actors"]:
             self.console.print(
@@ -533,8 +564,9 @@ class Session:
             print_different_actors(self.console, result)
 
     def _show_answers(self, result: dict[str, Any]) -> None:
-        compared, count = counted(result["commands"], "command"), result["different_answers"]
-        compared = "command" if result["commands"] == 1 else compared
+        """Print which of the last commands the new code answers differently."""
+        compared = "command" if result["commands"] == 1 else counted(result["commands"], "command")
+        count = result["different_answers"]
         if not result["commands"]:
             return
         if not count:
@@ -543,11 +575,11 @@ class Session:
         self.console.print(f"Of the last {compared}, the new code answers {count} differently:")
         # Not a table: one long reply would widen every row.
         for answer in result["answers"][:REPLIES_SHOWN_MAX]:
-            was, now = contrasted(answer["old"], answer["new"])
+            old_answer, new_answer = contrasted(answer["old"], answer["new"])
             self.console.print(
                 f"  {answer['index']}.{answer['ordinal']}  {command_text(answer['command'])}\n"
-                f"    was       {was}\n"
-                f"    would be  {now}"
+                f"    was       {old_answer}\n"
+                f"    would be  {new_answer}"
             )
         if count > REPLIES_SHOWN_MAX:
             self.console.print(f"and {count - REPLIES_SHOWN_MAX} more.")

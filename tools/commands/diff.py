@@ -23,6 +23,10 @@ keys, of which the first three are None unless two replays are compared:
 
 The "difference" in a side's summary is another matter: it says where that side's replay disagrees
 with what clients received.
+
+`diff` chooses one of four routes: `_between_positions`, `_since_kept_state` for --before,
+`_show_release` for --release, and `_between_replays`. The *kept state* is a snapshot that a replica
+saves before a release changes or drops stored values.
 """
 
 import sys
@@ -111,13 +115,14 @@ def diff(
     json
         Print one JSON object.
     """
-    others = (other, from_, app_a, app_b, path_a, path_b)
+    side_options = (other, from_, app_a, app_b, path_a, path_b)
     if release is not None:
-        if any((*others, to, before)):
+        if any((*side_options, to, before)):
             raise OperatorError("--release takes only a directory and --json.")
         return _show_release(changes_of_release(choose_log(directory, release)), as_json=json)
-    if before is not None and any(others):
+    if before is not None and any(side_options):
         raise OperatorError("--before takes only a directory, --to and --json.")
+    # The logs are opened far enough back to include these entries.
     reach = [parse_position(position)[0] for position in (from_, to) if position]
     a, b = _sides(directory, other, app_a, app_b, path_a, path_b, reach)
     if before is not None:
@@ -162,11 +167,13 @@ def _sides(
 
 def _side(label: str, history: History, app: str | None, path: Path | None) -> Side:
     sources = (path or Path.cwd()).resolve()
-    return Side(label, history, app or history.identity.app, sources, app is None and path is None)
+    is_from_log = app is None and path is None
+    return Side(label, history, app or history.identity.app, sources, is_from_log)
 
 
 def _position_text(position: Position) -> str:
-    return f"{position[0]}" if position[1] is None else f"{position[0]}.{position[1]}"
+    index, ordinal = position
+    return f"{index}" if ordinal is None else f"{index}.{ordinal}"
 
 
 # Two positions of one log
@@ -175,6 +182,7 @@ def _position_text(position: Position) -> str:
 def _between_positions(
     side: Side, from_: str | None, to: str | None, with_digests: bool
 ) -> dict[str, Any]:
+    """Return the report on what has changed in one log between --from and --to."""
     if from_ is None:
         raise OperatorError(
             "There is nothing to compare with: give --from, a second directory, --app-b "
@@ -185,8 +193,9 @@ def _between_positions(
     for index, _ in (earlier, later):
         check_index(side.history, index)
     report = _sides_of(side, side) | {"compared": None, "log": None, "outputs": None}
-    # The last whole entry that both positions include.
-    since = min(index - (ordinal is not None) for index, ordinal in (earlier, later))
+    # The last whole entry that both positions include. A position with an ordinal may end in the
+    # middle of its entry, so only the entry before counts.
+    since = min(index if ordinal is None else index - 1 for index, ordinal in (earlier, later))
     return report | {"state": _states(side, side, earlier, later, with_digests, since)}
 
 
@@ -194,23 +203,29 @@ def _between_positions(
 
 
 def _since_kept_state(kept: Side, side: Side, to: str | None, with_digests: bool) -> dict[str, Any]:
+    """Return the report on what has changed from the kept state to the position --to of `side`."""
     later = parse_position(to) if to else (side.history.last, None)
     check_index(side.history, later[0])
     report = _sides_of(kept, side) | {"compared": None, "log": None, "outputs": None}
-    options = int(with_digests), 0
+    since = 0  # No entry is known at which both sides are equal, so all actors are compared.
+    options = int(with_digests), since
     with (
         kept.trace("state_by_id", *options, kept.history.last) as left,
         side.trace("state_with_records", *options, *later) as right,
     ):
-        heads = {"a": decode(next(left.lines())), "b": decode(next(right.lines()))}
+        # Each worker's first line is a summary of its state.
+        summaries = {"a": decode(next(left.lines())), "b": decode(next(right.lines()))}
+        # The later side then describes its record classes. The release may have changed them, so
+        # the fields of the two states are aligned before they are compared.
         records = msgspec.convert(decode(next(right.lines()))["records"], list[Record])
         differences = StateDifferences()
         for pair in FieldAlignment.of(records).differing(differing_actors(left, right)):
             differences.add(*pair)
-    return report | {"state": heads | differences.to_dict()}
+    return report | {"state": summaries | differences.to_dict()}
 
 
 def _show_release(release: ReleaseChanges, *, as_json: bool) -> int:
+    """Print what a release has changed, and return the exit code."""
     if release.difference:
         print(f"leftfold: {release.difference}", file=sys.stderr)
     if as_json:
@@ -233,9 +248,10 @@ def _print_release(release: ReleaseChanges) -> None:
         else:
             console.print(f"{row.actor}: {actors} {row.change}")
         for example in row.examples:
-            was, now = _truncated(example.a, example.b)
-            inside = "" if example.field == row.field else f"{example.field}: "
-            console.print(one_line(f"  {example.key}  {inside}{was} -> {now}"))
+            before, after = _truncated(example.a, example.b)
+            # The example may be about a value inside the row's field.
+            path = "" if example.field == row.field else f"{example.field}: "
+            console.print(one_line(f"  {example.key}  {path}{before} -> {after}"))
     if not release.changes:
         console.print("It changed no actor.")
     if release.dropped:
@@ -253,26 +269,31 @@ def _print_release(release: ReleaseChanges) -> None:
 def _between_replays(
     a: Side, b: Side, from_: str | None, to: str | None, with_digests: bool
 ) -> dict[str, Any]:
+    """Return the report on two replays. Their states are compared after the first command that is
+    answered differently, or at the end if there is none."""
     first = parse_position(from_)[0] if from_ else _first_common_index(a, b)
     last = min(a.history.last, b.history.last)
-    last = min(last, parse_position(to)[0]) if to else last
+    if to:
+        last = min(last, parse_position(to)[0])
+    # Replaying entry `first` needs the state before it. `earliest` is the first entry after which a
+    # log can give the state. `check_index` comes first, since its error is more specific.
     for side in (a, b):
         if side.history.earliest is None or side.history.earliest >= first:
             check_index(side.history, max(1, first - 1))
             raise OperatorError(f"{side.label} cannot be replayed from entry {first}.")
     if last < first:
         raise OperatorError(f"There is nothing to compare: no entry from {first} to {last}.")
-    log_differs, outputs_differ = _first_difference(a, b, first, last)
+    log_differs_at, outputs_differ_at = _first_difference(a, b, first, last)
     report: dict[str, Any] = _sides_of(a, b) | {
         "compared": {"from": first, "to": last, "last_a": a.history.last, "last_b": b.history.last},
         "log": None,
         "outputs": None,
     }
-    if log_differs is not None:
-        report["log"] = {"index": log_differs} | _commands_of(a, b, log_differs)
+    if log_differs_at is not None:
+        report["log"] = {"index": log_differs_at} | _differing_command(a, b, log_differs_at)
     position: Position = (last, None)
-    if outputs_differ is not None:
-        report["outputs"], position = _outputs(a, b, outputs_differ)
+    if outputs_differ_at is not None:
+        report["outputs"], position = _differing_outputs(a, b, outputs_differ_at)
     return report | {"state": _states(a, b, position, position, with_digests)}
 
 
@@ -286,7 +307,7 @@ def _first_common_index(a: Side, b: Side) -> int:
 
 def _first_difference(a: Side, b: Side, first: int, last: int) -> tuple[int | None, int | None]:
     """Return the first entry at which the logs differ, and the first whose outputs differ."""
-    log_differs: int | None = None
+    log_differs_at: int | None = None
     with (
         a.trace("outputs", first, last) as left,
         b.trace("outputs", first, last) as right,
@@ -295,24 +316,26 @@ def _first_difference(a: Side, b: Side, first: int, last: int) -> tuple[int | No
         # A mark is the entry's index, a checksum of the entry, and a digest of all outputs so far.
         # The first mark is for the state before `first`.
         for mark_a, mark_b in zip(left.marks(), right.marks(), strict=True):
-            index = mark_a[0]
-            assert index == mark_b[0]
-            if log_differs is None and mark_a[1] != mark_b[1]:
-                log_differs = index
-            if mark_a[2] != mark_b[2]:
+            index, checksum_a, digest_a = mark_a
+            index_b, checksum_b, digest_b = mark_b
+            assert index == index_b
+            if log_differs_at is None and checksum_a != checksum_b:
+                log_differs_at = index
+            if digest_a != digest_b:
                 if index < first:
                     raise OperatorError(
                         f"The outputs already differ before entry {first}, the first that both "
                         "sides can replay: compare with a directory or a backup that goes back "
                         "further."
                     )
-                return log_differs, index
+                return log_differs_at, index
             advance(index - first + 1)
-    return log_differs, None
+    return log_differs_at, None
 
 
-def _commands_of(a: Side, b: Side, index: int) -> dict[str, Any]:
-    """The first command of an entry that differs between the logs."""
+def _differing_command(a: Side, b: Side, index: int) -> dict[str, Any]:
+    """Return the first command of an entry that differs between the logs. All values are None if
+    the commands are the same, as when the entries differ only in their times."""
     left, right = a.commands(index), b.commands(index)
     for ordinal in sorted(left.keys() | right.keys()):
         line_a, line_b = left.get(ordinal), right.get(ordinal)
@@ -331,23 +354,28 @@ def _without_outputs(line: Line | None) -> Line | None:
     return {name: value for name, value in line.items() if name not in ("outputs", "term")}
 
 
-def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
-    """The first command of an entry that is answered differently, and its position."""
+def _differing_outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
+    """Return the first command of an entry that is answered differently, with each side's outputs,
+    and the position at which to compare the states."""
     left, right = a.commands(index), b.commands(index)
     for ordinal in sorted(left.keys() | right.keys()):
         line_a, line_b = left.get(ordinal), right.get(ordinal)
-        outputs = [None if line is None else line["outputs"] for line in (line_a, line_b)]
+        outputs_a = None if line_a is None else line_a["outputs"]
+        outputs_b = None if line_b is None else line_b["outputs"]
         # Compare the outputs by their bytes, since one side may have renamed a class.
-        raw_a, raw_b = ([output["raw"] for output in side or ()] for side in outputs)
+        raw_a, raw_b = (
+            [output["raw"] for output in outputs or ()] for outputs in (outputs_a, outputs_b)
+        )
         if raw_a != raw_b:
             break
     else:
         raise AssertionError(f"the outputs of entry {index} differ, and none of its commands does")
     command = _without_outputs(line_a or line_b)
     assert command is not None
+    # These three kinds are the parts of an entry of commands. Any other line is a whole entry.
     is_whole_entry = command["kind"] not in ("command", "open", "close")
     report = {"index": index, "ordinal": ordinal, "command": command}
-    report |= {"a": outputs[0], "b": outputs[1]}
+    report |= {"a": outputs_a, "b": outputs_b}
     return report, (index, None if is_whole_entry else ordinal)
 
 
@@ -357,22 +385,28 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
 def _states(
     a: Side, b: Side, at_a: Position, at_b: Position, with_digests: bool, since: int = 0
 ) -> dict[str, Any]:
-    """How the states at two positions differ. Both sides are equal at the entry `since`, unless it
-    is 0. A digest reads every actor."""
+    """Return how side `a` at `at_a` differs from side `b` at `at_b`, as the report's "state".
+
+    `since` is an entry at which both sides are known to be equal, or 0. Only the actors that have
+    changed after it need comparing. `with_digests` adds a digest of each state to its summary. Only
+    --json asks for that, since a digest has to read every actor.
+    """
     # Within a cluster, an actor type keeps its id through a rename. Other clusters assign other ids.
     is_one_cluster = a.history.identity.cluster_id == b.history.identity.cluster_id
     operation = "state_by_id" if is_one_cluster else "state"
     options = int(with_digests), since
     with a.trace(operation, *options, *at_a) as left, b.trace(operation, *options, *at_b) as right:
         left_lines, right_lines = left.lines(), right.lines()
-        heads = {"a": decode(next(left_lines)), "b": decode(next(right_lines))}
+        # Each worker's first line is a summary of its state.
+        summaries = {"a": decode(next(left_lines)), "b": decode(next(right_lines))}
         differences = StateDifferences()
         for line_a, line_b in differing_actors(left, right):
             differences.add(line_a, line_b)
-    return heads | differences.to_dict()
+    return summaries | differences.to_dict()
 
 
 def _sides_of(a: Side, b: Side) -> dict[str, Any]:
+    """Return the report's keys "a" and "b", which say what log and code each side has."""
     return {
         name: {
             "directory": str(side.history.directory),
@@ -472,9 +506,19 @@ def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> Non
 
 
 def _truncated(*values: Any) -> list[str]:
-    """The values, or if they are long, the part in which they begin to differ."""
+    """Return the values as texts. Long texts are cut to the part in which they begin to differ."""
+    # "absent" is the report's word for a missing value, so it gets no quotes.
     texts = [value if value == "absent" else repr(value) for value in values]
-    same = next((at for at, pair in enumerate(zip_longest(*texts)) if len({*pair}) > 1), 0)
-    start = 0 if same < SHOWN_CHARACTERS else same - SHOWN_CHARACTERS // 2
+    first_difference = 0
+    for offset, characters in enumerate(zip_longest(*texts)):
+        if len(set(characters)) > 1:
+            first_difference = offset
+            break
+    start = 0 if first_difference < SHOWN_CHARACTERS else first_difference - SHOWN_CHARACTERS // 2
     end = start + SHOWN_CHARACTERS
-    return [f"{'…' * bool(start)}{text[start:end]}{'…' * (len(text) > end)}" for text in texts]
+    prefix = "…" if start else ""
+    excerpts: list[str] = []
+    for text in texts:
+        suffix = "…" if len(text) > end else ""
+        excerpts.append(f"{prefix}{text[start:end]}{suffix}")
+    return excerpts

@@ -48,11 +48,13 @@ WAITS_FOR = {
     "finished": "its actor, which is quarantined or has failed to take the result (`leftfold parked`)",
     "given up": "--retry or --discard",
 }
+"""What an effect waits for, by its phase."""
 PAUSED_SCOPES = {
     "class": "its class",
     "group": "its group",
     RECEIVER_SCOPE: "its URL, which answered 429",
 }
+"""What is paused, by the `held_by` of an effect that a pause holds back."""
 RECIPIENT_ADVICE = (
     "A 429 pauses all webhooks with the same URL and headers. If the provider limits each recipient, "
     'have the app name the recipient in a header, as in `headers={"X-Recipient": id}`.'
@@ -115,9 +117,9 @@ def effects(
     connect = find_cluster(directory, connect).address_list(changes=bool(chosen))
     with system_client(connect) as client:
         if not chosen:
-            most = limit or LISTED_MAX
-            more = _list(client, effect_class, most, only_given_up=given_up, as_json=json)
-            require_whole_list(is_cut_short=more > 0, limit=limit)
+            rows_max = limit or LISTED_MAX
+            left_out = _list(client, effect_class, rows_max, only_given_up=given_up, as_json=json)
+            require_whole_list(is_cut_short=left_out > 0, limit=limit)
             return 0
         [(action, key)] = chosen
         if key == "all":
@@ -157,23 +159,26 @@ def _change_class(
     """Apply the action to all effects of the class `name`, and return the outcome as JSON fields
     and as text. The field `left` counts the given-up effects that could not be retried."""
     count = _find_class(_counts(client), name)
-    request: Bulk = (
-        effect_requests.RetryEffects if action == "retry" else effect_requests.GiveUpEffects
-    )
-    listing, total = effect_requests.ListEffectsOf, count.pending
+    # Choose the list to act on, and the request that changes a batch of its effects.
+    request: Bulk
     if given_up or action == "discard":
+        listing, total = effect_requests.ListGivenUp, count.given_up
         request = (
             effect_requests.RetryGivenUp if action == "retry" else effect_requests.DiscardGivenUp
         )
-        listing, total = effect_requests.ListGivenUp, count.given_up
+    else:
+        listing, total = effect_requests.ListEffectsOf, count.pending
+        request = (
+            effect_requests.RetryEffects if action == "retry" else effect_requests.GiveUpEffects
+        )
     keys = all_keys(client, partial(listing, count.message_id), total)
     changed = _ask_in_batches(client, request, keys)
-    these = counted(changed, f"{name} effect")
+    changed_text = counted(changed, f"{name} effect")
     if action == "give-up":
-        return {"given_up": changed}, f"{these} will not be retried."
+        return {"given_up": changed}, f"{changed_text} will not be retried."
     if action == "discard":
-        return {"discarded": changed}, f"Discarded {these}."
-    text = f"{these} will be retried by the next free workers."
+        return {"discarded": changed}, f"Discarded {changed_text}."
+    text = f"{changed_text} will be retried by the next free workers."
     if not given_up:
         hint = f" To retry the {count.given_up:,} given up, add --given-up."
         return {"retried": changed}, text + (hint if count.given_up else "")
@@ -185,6 +190,7 @@ def _change_class(
 
 
 def _ask_in_batches(client: BlockingClient, request: Bulk, keys: list[str]) -> int:
+    """Send the request for all these keys, and return how many effects it has changed."""
     changed = 0
     with progress("Changing", len(keys), "effects") as advance:
         for start in range(0, len(keys), EFFECT_KEYS_MAX):
@@ -211,16 +217,19 @@ def _find_class(counts: list[EffectCount], name: str) -> EffectCount:
 def _list(
     client: BlockingClient, name: str, limit: int, *, only_given_up: bool, as_json: bool
 ) -> int:
-    """Print up to `limit` of each kind, and return how many are left out."""
-    counted = client.query(NO_KEY, effect_requests.CountEffects())
-    counts, listing = counted.classes, requests.ListEffects
+    """Print up to `limit` pending effects and up to `limit` given-up ones, and return how many are
+    left out. `name` selects one class of effects, unless it is empty."""
+    overview = client.query(NO_KEY, effect_requests.CountEffects())
+    counts = overview.classes
+    listing = requests.ListEffects
     if name:
         counts = [_find_class(counts, name)]
         listing = partial(effect_requests.ListEffectsOf, counts[0].message_id)
+    # `rows` are the pending effects, and `kept` those that were given up.
     rows, total = (list[EffectRow](), 0) if only_given_up else first_rows(client, listing, limit)
     kept, kept_total = _first_given_up(client, counts, limit)
     warnings = [backlog_warning(count) for count in counts if count.outlasts_period]
-    if counted.awaits_purpose:
+    if overview.awaits_purpose:  # A restored cluster runs no effect until `leftfold restored`.
         warnings.append(AWAITS_PURPOSE)
     left_out = total + kept_total - len(rows) - len(kept)
     if as_json:
@@ -231,8 +240,10 @@ def _list(
             listed |= {"warnings": warnings}
         print(json_module.dumps(listed, indent=2))
         return left_out
-    if not rows and not (only_given_up and kept):
-        print("No given-up effects are kept." if only_given_up else "No effects are pending.")
+    if only_given_up and not kept:
+        print("No given-up effects are kept.")
+    elif not only_given_up and not rows:
+        print("No effects are pending.")
     _show(rows, total, "are pending")
     if any(row.held_by == RECEIVER_SCOPE for row in rows):
         print(RECIPIENT_ADVICE)
@@ -252,12 +263,12 @@ def _first_given_up(
     rows: list[EffectRow] = []
     total = 0
     for count in counts:
-        length = count.given_up
-        if length and len(rows) < limit:
+        class_total = count.given_up
+        if class_total and len(rows) < limit:
             request = partial(effect_requests.ListGivenUp, count.message_id)
-            first, length = first_rows(client, request, limit - len(rows))
-            rows += first
-        total += length
+            class_rows, class_total = first_rows(client, request, limit - len(rows))
+            rows += class_rows
+        total += class_total
     return rows, total
 
 

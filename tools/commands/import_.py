@@ -133,7 +133,8 @@ def import_(
         raise OperatorError("--command reads a CSV file, and takes neither --format nor --stream.")
     if not command and (key or column or dry_run or options != TableOptions()):
         raise OperatorError("These options are for a CSV file: name its command with --command.")
-    if not (command or format) and {".csv", ".tsv"} & {*Path(address.lower()).suffixes}:
+    is_named_like_table = bool({".csv", ".tsv"} & set(Path(address.lower()).suffixes))
+    if is_named_like_table and not (command or format):
         raise OperatorError(f"Name the command for the rows of {address}, with --command.")
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
     collect_rarely()
@@ -147,7 +148,8 @@ def import_(
         if dry_run:
             _show_table(table, as_json=json)
             return 0
-        rows, once = table.rows, True
+        rows = table.rows
+        once = True  # Unlike a stream, a table gets no further rows to wait for.
     connect = find_cluster(directory, connect).awaited_address_list()
     with Service(connect, as_json=json, once=once) as service:
         letters = DeadLetterFile(dead_letters)
@@ -224,6 +226,7 @@ def _run(service: Service, importer: Importer, rows: int) -> None:
     with progress("importing", rows, "rows", as_json=service.as_json) as advance:
         if rows:
             importer.advance = advance
+        # Only a --format function, which is `read.parse`, can skip messages.
         skips = "" if importer.read.parse is None else " and {skipped} skipped"
         service.run(
             importer.run,

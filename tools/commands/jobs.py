@@ -117,9 +117,10 @@ def jobs(
             client.ask(NO_KEY, ResumeJob(resume))
         if retry:
             client.ask(NO_KEY, RetryJob(retry))
-        listed = _wait_for(client, wait) if wait else _list(client, next(iter(ids), None), limit)
+        named_id = ids[0] if ids else None
+        listed = _wait_for(client, wait) if wait else _list(client, named_id, limit)
     _show(listed, as_json=json)
-    return int(wait is not None and _has_fallen_short(listed))
+    return 1 if wait is not None and _has_fallen_short(listed) else 0
 
 
 @contextmanager
@@ -169,7 +170,8 @@ def _has_fallen_short(listed: JobRows) -> bool:
 
 
 def _is_debt(row: JobRow, listed: JobRows) -> bool:
-    has_failures = bool(row.progress.failed or row.then_failure)  # Release 0.3.0 lists no debts.
+    # A cluster that runs release 0.3.0 sends no list of debts, so the failures are checked too.
+    has_failures = bool(row.progress.failed or row.then_failure)
     return has_failures or row.progress.id in listed.debts
 
 
@@ -287,7 +289,8 @@ def _details(row: JobRow, listed: JobRows) -> Iterator[str]:
         )
     else:
         # Suggest --resume only if nothing has failed, and there are actors left to visit.
-        option = "--retry" if job.failed or row.then_failure or not job.left else "--resume"
+        has_failures = job.failed or row.then_failure
+        option = "--resume" if job.left and not has_failures else "--retry"
         yield (
             f"it is a debt (it has left work undone): finish it with {option} {job.id}, or give "
             "it up with --discard"

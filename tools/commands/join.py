@@ -92,12 +92,14 @@ def join(
             f"{directory} already holds a replica: start it with `leftfold run`, or name an empty "
             "directory."
         )
+    # --end-with means that another command runs this replica, so the settings file does not apply.
     settings = {} if end_with else configured(run, SettingsFile.find())
+    # SHARED names the settings that are the same on all replicas. They become arguments of `run`.
     shared: dict[str, Any] = {
         name.replace("-", "_"): value for name, value in settings.items() if name in SHARED
     }
     peer_host, _ = host_and_port(peer_address)
-    tokens, file_tokens, from_file = find_tokens(token_file)
+    tokens, file_tokens, token_path = find_tokens(token_file)
     authority = tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, secret_for("operator", (*unnamed(tokens), *file_tokens)))
     _, membership = find_leader([*map(parse_address, cluster.split(","))], credentials)
@@ -111,15 +113,15 @@ def join(
         tls_key=tls_key,
         tls_authority=tls_authority,
         tokens=tokens,
-        token_file=from_file,
+        token_file=token_path,
         file_tokens=file_tokens,
         insecure=insecure_i_know,
     )
     # The election timeout is the option's, else that of the settings, else the cluster's.
-    clusters_ms = join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
+    cluster_election_ms = join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
     if election_ms is not None:
         shared["election_ms"] = election_ms
-    shared.setdefault("election_ms", clusters_ms)
+    shared.setdefault("election_ms", cluster_election_ms)
     return run(
         membership["app"],
         directory=directory,

@@ -69,12 +69,12 @@ def log(
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
     first, first_ordinal = parse_position(from_) if from_ else (history.first, None)
     last, last_ordinal = parse_position(to) if to else (history.last, None)
-    if (
-        from_
-        and to
-        and (first, first_ordinal or 0) > (last, inf if last_ordinal is None else last_ordinal)
-    ):
-        raise OperatorError(f"--from {from_} is after --to {to}: swap them.")
+    if from_ and to:
+        # Without an ordinal, --from means the start of its entry, and --to the end of its entry.
+        start = first, first_ordinal or 0
+        end = last, inf if last_ordinal is None else last_ordinal
+        if start > end:
+            raise OperatorError(f"--from {from_} is after --to {to}: swap them.")
     history.require_from(first if from_ else None, history.first)
     decoders = None if raw else decoders_of(history, app, first, last)
     type_filter = TypeFilter(type)
@@ -86,7 +86,8 @@ def log(
     is_decoded = decoders is None or not decoders.is_guessed
     for entry, body in history.entries(first, last):
         decoder = None if decoders is None else decoders.at(entry.index)
-        is_decoded &= decoder is not None or entry.kind != EntryKind.COMMANDS
+        if decoder is None and entry.kind == EntryKind.COMMANDS:
+            is_decoded = False
         for line in lines_of(entry, body, decoder):
             ordinal = line.get("ordinal", 0)
             if entry.index == first and first_ordinal is not None and ordinal < first_ordinal:
@@ -114,6 +115,7 @@ def _why_absent(name: str, builds: Builds, directory: Path) -> str:
 
 
 def _why_not_logged(app: App, id: int, directory: Path) -> str:
+    """Explain why the log never holds the message with this id, or return "" if it can."""
     name = app.messages[id].__name__
 
     def sql(table: str) -> str:
@@ -159,15 +161,19 @@ class TypeFilter:
 
     def matches(self, line: Line, app: App | None) -> bool:
         """Whether to print this line, which the app has decoded."""
-        if self.name is None or self.name in KINDS:
-            return self.name in (None, line["kind"])
+        if self.name is None:
+            return True
+        if self.name in KINDS:
+            return self.name == line["kind"]
         if app is not self._app:
             self._resolve(app)
         return line.get("message_id") in self._numbers or line.get("message") in self._names
 
     def _resolve(self, app: App | None) -> None:
+        """Look up which message ids and class names match `name` in this build."""
         self._app = app
-        name, messages = self.name or "", {} if app is None else app.messages
+        name = self.name or ""
+        messages = {} if app is None else app.messages
         self._numbers = {id for id, message in messages.items() if message.__name__ == name}
         if name.isdecimal():
             self._numbers = {int(name)}
@@ -183,7 +189,7 @@ class TypeFilter:
                 f"{name} is unknown without the app: name the app with --app, or give the "
                 "message's number."
             )
-        if any(cls.__name__ == name for cls in REQUESTS.values()):
+        if any(cls.__name__ == name for cls in REQUESTS.values()):  # One of leftfold's own.
             return
         known = set(KINDS)
         for app in builds.apps():

@@ -231,8 +231,8 @@ def count(history: History, first: int, last: int, ids: Mapping[str, int] | None
         # Count the batches that overlap the range. One without entries has 0 as its first index.
         if (first_of_batch or last_of_batch) <= last and last_of_batch >= first:
             usage.batches += 1
-    # Over the whole log, whatever the batches hold besides its entries is Raft's own state, or
-    # entries that were overwritten.
+    # If the whole log is counted, the batches' bytes beyond those of the entries are Raft's own
+    # state, or entries that were overwritten.
     if (first, last) == (history.first, history.last):
         usage.batches = sum(1 for _ in history.records())
         usage.state_bytes = batches_bytes - entry_bytes
@@ -249,11 +249,12 @@ def _count_commands(usage: Usage, body: memoryview, ids: Mapping[str, int]) -> N
         body_bytes = size - COMMAND.size - key_bytes
         # A command's tag is its message id. If a system request wraps a command of the app, count
         # it as that command.
-        if tag == SYSTEM and (
-            inner := inner_command(tag, version, bytes(slot[size - body_bytes :]), ids)
-        ):
-            tag = inner.message_id
-        usage.messages[tag].add(body_bytes, padded(size))
+        message_id = tag
+        if tag == SYSTEM:
+            request = bytes(slot[size - body_bytes :])
+            if inner := inner_command(tag, version, request, ids):
+                message_id = inner.message_id
+        usage.messages[message_id].add(body_bytes, padded(size))
         usage.sessions[session].add(body_bytes, padded(size))
         usage.key_bytes += key_bytes
         usage.padding_bytes += padded(size) - size
@@ -270,8 +271,8 @@ def _print(report: dict[str, Any]) -> None:
         f"{report['bytes_per_command']['body']:.1f} bytes of body and "
         f"{report['bytes_per_command_over_the_body']:.1f} bytes of overhead"
     )
-    over = {name: size for name, size in report["bytes_per_command"].items() if name != "body"}
-    shown = [f"{name.replace('_', ' ')} {size:.1f}" for name, size in over.items() if size]
+    overhead = {name: size for name, size in report["bytes_per_command"].items() if name != "body"}
+    shown = [f"{name.replace('_', ' ')} {size:.1f}" for name, size in overhead.items() if size]
     console.print(f"          overhead: {', '.join(shown) or 'none'}")
     for name in ("messages", "actors", "sessions"):
         _print_table(console, name, report[name])
@@ -281,6 +282,7 @@ def _print_table(console: Console, name: str, lines: list[dict[str, Any]]) -> No
     if not lines:
         return
     table = Table(box=None, pad_edge=False, header_style="bold")
+    # The columns of text, such as "message" and "actor", say what each row is about.
     labels = [label for label in lines[0] if isinstance(lines[0][label], str)]
     for label in labels:
         table.add_column(label, overflow="fold")

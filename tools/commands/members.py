@@ -27,6 +27,7 @@ MEASUREMENTS = (
     ("sync_ms", "sync", "{value:.1f} ms on replica {id}"),
     ("priority", "priority", "{value} for replica {id}"),
 )
+"""For each line below the table: the key of a member's value, the title, and the value's format."""
 
 
 def members(
@@ -86,6 +87,8 @@ def members(
         leader, membership = wait_settled(
             addresses, change["index"], wait_s, joined=operation != "add"
         )
+    # "id" is the leader that has answered, and "serves" is a member's address for clients. If the
+    # leader names none for itself, use the address at which it was reached.
     for member in membership["members"]:
         if member["id"] == membership["id"]:
             member["serves"] = member["serves"] or address_text(leader)
@@ -141,8 +144,9 @@ def _show(membership: dict[str, Any]) -> None:
             state = f"{state} ({member['snapshot_percent']}%)"
         lag = "" if member["lag"] is None else f"{member['lag']:,}"
         offers = member.get("offers", "")
-        same = ("", str(Build()), membership.get("build"))
-        build = "" if offers in same else f"offers build {offers}"
+        # Name the build that the member started with only if it is known and is not active.
+        unremarkable = ("", str(Build()), membership.get("build"))
+        build = "" if offers in unremarkable else f"offers build {offers}"
         row = (
             str(member["id"]),
             member["kind"],
@@ -168,7 +172,9 @@ def _measurements(membership: dict[str, Any]) -> Iterator[str]:
         return
     for key, title, layout in MEASUREMENTS:
         values = [
-            layout.format(id=each["id"], value=each[key]) for each in members if each.get(key)
+            layout.format(id=member["id"], value=member[key])
+            for member in members
+            if member.get(key)
         ]
         if values:
             yield f"{title}: {', '.join(values)}"

@@ -89,26 +89,35 @@ def parked(
     connect = find_cluster(directory, connect).address_list(changes=bool(retry or discard))
     with system_client(connect) as client:
         # An action needs only the totals of the lists.
-        most = 1 if retry or discard else limit or LISTED_MAX
-        rows, total = _list(client, lambda skip: ListParked(skip, most - skip), most)
-        dropped_rows, dropped_total = _list(client, ListDropped, most)
-        timer_rows, timers_total = _list(client, ListDroppedTimers, most)
+        rows_max = 1 if retry or discard else (limit or LISTED_MAX)
+        rows, total = _list(client, lambda skip: ListParked(skip, rows_max - skip), rows_max)
+        dropped_rows, dropped_total = _list(client, ListDropped, rows_max)
+        timer_rows, timers_total = _list(client, ListDroppedTimers, rows_max)
         if retry or discard:
+            is_all = id is None
+            # With `all`, these options select a list of dropped items instead of the parked ones.
+            skips_parked = is_all and (dropped or dropped_timers)
+            # `count` is how many items were changed. Once a list has had any, the rest are skipped.
             count = 0
-            if total and not ((dropped or dropped_timers) and id is None):
-                count = client.ask(NO_KEY, (RetryParked if retry else DiscardParked)(id)).count
-            if dropped_total and not count and (dropped or id is not None):
+            if total and not skips_parked:
+                parked_request = RetryParked if retry else DiscardParked
+                count = client.ask(NO_KEY, parked_request(id)).count
+            if dropped_total and not count and (dropped or not is_all):
                 request = RetryDropped if retry else DiscardDropped
                 count = _change_dropped(client, request, id, dropped_total)
-            if timers_total and not count and (dropped_timers or id is not None):
+            if timers_total and not count and (dropped_timers or not is_all):
                 request = RetryDroppedTimers if retry else DiscardDroppedTimers
                 count = _change_dropped(client, request, id, timers_total)
-            if id is not None and not count:
+            if not is_all and not count:
                 raise OperatorError(f"Nothing with id {id} is parked: see `leftfold parked`.")
             verb = "retried" if retry else "discarded"
             print(json_module.dumps({verb: count}) if json else f"{verb.capitalize()} {count}.")
-            left = (dropped_total if dropped else timers_total if dropped_timers else 0) - count
-            if retry and id is None and left > 0:
+            left = 0  # How many items of the selected list of dropped ones were not changed.
+            if dropped:
+                left = dropped_total - count
+            elif dropped_timers:
+                left = timers_total - count
+            if retry and is_all and left > 0:
                 raise OperatorError(f"{left} cannot be delivered: retry one by its id to see why.")
             return 0
     if json:
@@ -134,7 +143,7 @@ def parked(
         if timer_rows:
             print("Timers that were dropped, because their handlers raised Rejected:")
             _show(timer_rows, timers_total, "dropped")
-    require_whole_list(is_cut_short=max(total, dropped_total, timers_total) > most, limit=limit)
+    require_whole_list(is_cut_short=max(total, dropped_total, timers_total) > rows_max, limit=limit)
     return 0
 
 
@@ -149,6 +158,7 @@ def _change_dropped(
         return client.ask(NO_KEY, request(id)).count
     if issubclass(request, RetryDropped | RetryDroppedTimers):
         return retry_all_dropped(lambda batch: client.ask(NO_KEY, batch), request, total)
+    # A request discards at most DROPPED_PER_REQUEST items, so repeat it until all are gone.
     batches = range(0, total, DROPPED_PER_REQUEST)
     return sum(client.ask(NO_KEY, request(None)).count for _ in batches)
 

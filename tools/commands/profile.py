@@ -75,6 +75,7 @@ def profile(
         raise OperatorError(f"Cannot write {output}: {error.strerror}.") from None
     print(one_line(data["diagnosis"]))
     print(f"{output}: {output.stat().st_size / 1024:.0f} KiB. Open it in a browser.")
+    # A "reason" says why a process has no flame graph. Having been idle is no failure.
     failures = {flame["reason"] for flame in data["flames"].values()} - {"", IDLE}
     if failures and not no_flames:
         raise OperatorError(
@@ -212,7 +213,7 @@ def _points(histogram: HistogramSnapshot) -> list[tuple[float, int]]:
     """(cumulative fraction, value) for each bucket; the last value is the maximum."""
     points: list[tuple[float, int]] = []
     seen = 0
-    for last, count in histogram.counted():
+    for bucket_max, count in histogram.counted():
         seen += count
-        points.append((round(seen / histogram.count, 7), min(last, histogram.max)))
+        points.append((round(seen / histogram.count, 7), min(bucket_max, histogram.max)))
     return points

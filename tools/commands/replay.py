@@ -8,6 +8,8 @@ replica may be running.
 replays up to there, plainly, under the profiler or under the debugger. A position is the index of
 an entry, and the *ordinal* of a command within it, or None for the whole entry.
 
+A *step* is one thing that an entry runs, such as a client's command, a timer or an effect's result.
+
 `history.has_warned` means that the replay has differed from what clients received. The command then
 fails, unless --app has asked for other code than the log's.
 """
@@ -137,21 +139,24 @@ def replay(
     ):
         if is_profiled and pdb:
             raise OperatorError("Give either --pdb or --profile.")
-        begins = reach_of(from_) if from_ else BEGINNING
-        history = open_for_replay(directory, reach_of(to), begins if is_search else None)
+        # The log is opened far enough back for --to, and for the start of a search.
+        search_start = reach_of(from_) if from_ else BEGINNING
+        history = open_for_replay(directory, reach_of(to), search_start if is_search else None)
         builds = builds_of(history, app)
         try:
             index, ordinal = _last_command(
                 history, builds, to, from_, until, invariants=invariants, exact=exact
             )
         except NoMatch as verdict:
-            # The search's verdict is then not about what clients received.
+            # If the replay has differed from what clients received, "no match" proves nothing about
+            # what really happened. So the search counts as failed.
             if history.has_warned and app is None:
                 raise SearchFailed(str(verdict)) from None
             raise
         profiled = CommandProfile(index, ordinal) if is_profiled else None
         if pdb:
-            if (finished := _debug(history, builds, index, ordinal)) is None:
+            finished = _debug(history, builds, index, ordinal)
+            if finished is None:  # The user has quit the debugger.
                 return 0
             machine, steps = finished
         elif profiled:
@@ -162,7 +167,7 @@ def replay(
         else:
             machine, steps = _replay_to(history, builds, index, ordinal)
             builds.warn_if_not_local(machine.build)
-    machine.warn()
+    machine.warn()  # This says so if the replay has differed from what clients received.
     if json:
         fields = state_of(machine, ordinal) | {"difference": machine.difference() or None}
         if profiled:
@@ -181,7 +186,8 @@ def replay(
 
 @contextmanager
 def _errors_of_search() -> Generator[None]:
-    """Give errors another exit code than that of a search which finds nothing."""
+    """Turn errors into SearchFailed, so that they exit with code 2. A search that finds nothing
+    raises NoMatch, which keeps the exit code 1."""
     try:
         yield
     except NoMatch:
@@ -207,7 +213,8 @@ def _last_command(
     invariants: bool,
     exact: bool,
 ) -> tuple[int, int | None]:
-    """The position that the options name, or that a search finds."""
+    """Return the position up to which to replay. Without a search, that is --to, or the log's end.
+    A search looks between --from and that position, and returns its first match."""
     index, ordinal = parse_position(to) if to else (history.last, None)
     check_index(history, index)
     first, first_ordinal = parse_position(from_) if from_ else (1, None)
@@ -237,13 +244,15 @@ def _last_command(
 def _replay_to(
     history: History, builds: Builds, index: int, ordinal: int | None
 ) -> tuple[Replay, list[Step]]:
-    """The machine at a position, and, if that has an ordinal, the steps of its entry."""
+    """Replay to a position. Return the machine, and the steps of the last entry if the position has
+    an ordinal. To *fold* a log is to replay it into a state."""
     if ordinal is None:
         return fold(history, builds.app, index, load=builds.load), []
     machine = fold(history, builds.app, index - 1, load=builds.load)
     ((entry, body),) = entries_between(history, index, index, ordinal)
-    steps = Steps(machine)
-    return machine, steps.of(entry, body, machine.replay(entry, body))
+    step_recorder = Steps(machine)
+    egress = machine.replay(entry, body)  # The entry's replies and events, as bytes.
+    return machine, step_recorder.of(entry, body, egress)
 
 
 def state_of(machine: Machine, ordinal: int | None) -> Line:
@@ -252,7 +261,7 @@ def state_of(machine: Machine, ordinal: int | None) -> Line:
     actors: dict[str, list[Line]] = {}
     for type_id, instances in state.actors.items():
         actor = app.actor_types[type_id]
-        if actor.is_keyless:
+        if actor.is_keyless:  # This actor is leftfold's own, and holds the app's functions.
             continue
         keys = [app.decode_key(type_id, encoded) for encoded in instances]
         actors[actor.name] = [machine.describe(actor.cls, key) for key in keys]
@@ -289,11 +298,10 @@ def _print(
         if not machine.app.actor_types[type_id].is_keyless
     ]
     print(f"actors          {', '.join(counts) or 'none'}, {len(state.quarantined)} quarantined")
-    for (failed_index, number), failure in machine.failures.recent.items():
-        if failed_index == index and ordinal in (None, number):
-            print(
-                f"rolled back     {one_line(failure)}{machine.refused_line(failed_index, number)}"
-            )
+    for (failed_index, failed_ordinal), failure in machine.failures.recent.items():
+        if failed_index == index and ordinal in (None, failed_ordinal):
+            refused = machine.refused_line(failed_index, failed_ordinal)
+            print(f"rolled back     {one_line(failure)}{refused}")
 
 
 def _print_handlers(steps: list[Step], ordinal: int, app: App) -> None:
@@ -326,6 +334,7 @@ def _command_at(history: History, app: App, index: int, ordinal: int) -> str:
     """Describe the command at a position, or say what is there instead."""
     entry, body = next(iter(history.entries(index, index)))
     for line in lines_of(entry, body, app):
+        # A line without an ordinal describes the whole entry, so it matches any ordinal.
         if line.get("ordinal", ordinal) != ordinal:
             continue
         if line["kind"] == "command":
@@ -349,11 +358,13 @@ class Breakpoint:
     codes: frozenset[CodeType] = field(factory=frozenset[CodeType], init=False)
     """The code of the methods in which the debugger may stop."""
     reached: bool = field(default=False, init=False)
+    """Whether the debugger has been opened."""
 
     @property
     def is_due(self) -> bool:
         """Whether the wanted command is running."""
-        return self.position[0] == self.index and self.ordinal in (None, self.position[1])
+        running_index, running_ordinal = self.position[0], self.position[1]
+        return running_index == self.index and self.ordinal in (None, running_ordinal)
 
     def stop_again(self, frame: FrameType) -> bool:
         """Stop at a `breakpoint()` of that command, in the same debugger."""
@@ -364,7 +375,9 @@ class Breakpoint:
     def trace(self, frame: FrameType, event: str, argument: object) -> Any:
         """The trace function, which inspects every call until the position is reached."""
         del argument
-        if event != "call" or self.reached or frame.f_code not in self.codes or not self.is_due:
+        if event != "call" or self.reached:
+            return None
+        if frame.f_code not in self.codes or not self.is_due:
             return None
         self.reached = True
         self.debugger.set_trace(frame)
@@ -375,7 +388,7 @@ def _debug(
     history: History, builds: Builds, index: int, ordinal: int | None
 ) -> tuple[Replay, list[Step]] | None:
     """Replay to the position, and open the debugger there. Returns None if the user quits it."""
-    position = memoryview(bytearray(24)).cast("Q")
+    position = memoryview(bytearray(24)).cast("Q")  # Three words: see `Breakpoint.position`.
     machine = begin(history, builds.app, index - 1, position, load=builds.load)
     stop = Breakpoint(pdb.Pdb(nosigint=True), position, index, ordinal)
     outputs = Outputs()
@@ -385,10 +398,11 @@ def _debug(
         if entry.index != index:
             apply(machine, entry, body, outputs)
             continue
+        # This is the wanted entry. Only it is traced, since tracing is slow.
         builds.warn_if_not_local(machine.build)
         machine.warn()
         stop.codes = _codes_of(machine.app)
-        witness = Steps(machine)
+        step_recorder = Steps(machine)
         BREAKPOINTS.debugger = stop.stop_again
         sys.settrace(stop.trace)
         try:
@@ -396,7 +410,7 @@ def _debug(
         finally:
             sys.settrace(None)
             BREAKPOINTS.debugger = None
-        steps = witness.of(entry, body, outputs.egress)
+        steps = step_recorder.of(entry, body, outputs.egress)
     if not stop.reached:
         raise _no_handler(index, ordinal)
     if stop.debugger.quitting:

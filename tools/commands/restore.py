@@ -3,11 +3,12 @@
 The new replica gets a new cluster id, since its history diverges from the old cluster's from now
 on. The hash seed, limits and app stay the same, so that replay gives the same results. The log is
 rewritten through the journal, and ends with an entry that marks the restore
-(actors/machine_state/restores.py). The snapshot gets a new header over the same content. The old
-cluster's members are dropped: the new cluster starts with this replica alone. Its identity still
-names them, so that it does not stand in for one of them while the old cluster runs
-(runtime/gateway/peers/origin.py). Everything is written to a temporary directory, and moved
-into place once it is complete and verified.
+(actors/machine_state/restores.py). The snapshot gets a new header over the same content. Everything
+is written to a temporary directory, and moved into place once it is complete and verified.
+
+The new cluster starts with this replica as its only member. The replica's identity file still lists
+the old cluster's members, so that the replica does not stand in for one of them while the old
+cluster runs (runtime/gateway/peers/origin.py).
 
 The new replica checks its replay when it starts. If Python or a library has changed since the log
 was written, the restore replays it too, so that the operator learns of a difference at once.
@@ -154,21 +155,29 @@ def restore(
             f"--forgotten {forgotten}: name a new file in a directory that you may write to."
         )
     with ExitStack() as stack:
-        place = directory or stack.enter_context(temporary_directory(SCRATCH))
+        # A backup is fetched and unpacked in scratch space for the new directory. A preview has no
+        # such directory, so it uses a temporary one.
+        workspace = directory or stack.enter_context(temporary_directory(SCRATCH))
+        # `log` is the backup's log, and `taken` is when the backup was taken.
         if is_series(backup):
             series = list(list_series(backup, cluster, history))
-            log, taken = _open_from_series(backup, series, moment, place, identity, stack)
+            log, taken = _open_from_series(backup, series, moment, workspace, identity, stack)
         else:
-            log, taken = _open_backup(*stack.enter_context(unpacked(backup, place, identity)))
+            source, label = stack.enter_context(unpacked(backup, workspace, identity))
+            log, taken = _open_backup(source, label)
         logs = LaterLogs(log, index_in_backup(log, moment), identity, stack)
-        for location in (backup, *later) if is_series(backup) else later:
+        later_locations = (backup, *later) if is_series(backup) else later
+        for location in later_locations:
             logs.add(location)
         if moment is not None:
+            # If --to is past the backup's end, this moves the restored point into a later log.
             reach(logs, moment, taken)
         log, index = logs.backup, logs.index
         time_ns = time_ns_of(log, index)
-        at = datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds")
-        fields: dict[str, Any] = {"index": index, "time": at}
+        iso_time = datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(
+            timespec="milliseconds"
+        )
+        fields: dict[str, Any] = {"index": index, "time": iso_time}
         if directory is not None:
             fields |= _create_replica(log, index, directory, purpose, is_quiet=json)
         fields["build"] = _name_build(log, index, is_quiet=json)
@@ -181,8 +190,11 @@ def restore(
             print(
                 "For the whole list, repeat this with --forgotten FILE in place of the directory."
             )
+    if fields.get("difference"):  # The restored log does not replay to what clients received.
+        return EXIT_OPERATOR
+    # An incomplete list of what is forgotten is a failure only if that list was asked for.
     wants_list = forgotten is not None or directory is None
-    return EXIT_OPERATOR if fields.get("difference") or (wants_list and summary.gaps) else 0
+    return EXIT_OPERATOR if wants_list and summary.gaps else 0
 
 
 def _create_replica(
@@ -280,10 +292,15 @@ def _open_backup(source: Path, label: str) -> tuple[History, datetime]:
 
 def _list(backups: dict[StoredBackup, int], json: bool) -> None:
     """Print the backups of a series. `backups` has the size of each, in bytes."""
-    ids = {stored: id for (_, id), group in by_history(list(backups)).items() for stored in group}
+    # A cluster gets a new history id whenever it is restarted with empty directories.
+    history_ids: dict[StoredBackup, str] = {}
+    for (_, history_id), group in by_history(list(backups)).items():
+        for stored in group:
+            history_ids[stored] = history_id
     if json:
         rows = [
-            attrs.asdict(stored) | {"history": ids[stored], "name": stored.name, "bytes": size}
+            attrs.asdict(stored)
+            | {"history": history_ids[stored], "name": stored.name, "bytes": size}
             for stored, size in backups.items()
         ]
         print(msgspec.json.encode({"backups": rows}).decode())
@@ -292,7 +309,7 @@ def _list(backups: dict[StoredBackup, int], json: bool) -> None:
     for stored, size in backups.items():
         times = f"{local_text(stored.begins):<25}{local_text(stored.taken):<25}"
         note = "" if stored.verified else "  not verified"
-        owner = f"{stored.cluster[:8]}  {ids[stored][:8]}"
+        owner = f"{stored.cluster[:8]}  {history_ids[stored][:8]}"
         print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {owner}{note}")
 
 
@@ -317,12 +334,16 @@ def _open_from_series(
             with ExitStack() as attempt:
                 file = attempt.enter_context(_fetched(location, stored, directory))
                 name = f"{location.rstrip('/')}/{stored.name}"
-                source = attempt.enter_context(unpacked(str(file), directory, key_files, name))
-                log, _ = _open_backup(*source)
+                source, label = attempt.enter_context(
+                    unpacked(str(file), directory, key_files, name)
+                )
+                log, _ = _open_backup(source, label)
+                # The backup is good, so its files stay until the caller's stack is closed.
                 stack.enter_context(attempt.pop_all())
                 return log, max(stored.taken, chosen.taken)
         except UnusableBackup as error:
             failure = str(error)
+    # No candidate is usable. Suggest the newest backup before them, if there is one.
     earlier = [stored for stored in series if stored.last < chosen.last]
     if isinstance(moment, datetime):
         earlier = [stored for stored in earlier if stored.taken < moment]
@@ -355,9 +376,9 @@ def _moved_when_complete(directory: Path) -> Generator[Path]:
             yield staging
             move_into_place(staging, directory)
     except JournalFailed as failure:
-        raise OperatorError(
-            _failure_message(directory, failure.sentence.partition(". ")[0])
-        ) from None
+        # Keep only the first sentence, since `_failure_message` adds the advice for a restore.
+        reason = failure.sentence.partition(". ")[0]
+        raise OperatorError(_failure_message(directory, reason)) from None
     except OSError as error:
         raise OperatorError(_failure_message(directory, error.strerror or str(error))) from None
 
@@ -387,7 +408,8 @@ def restore_history(
     header = _restore_snapshot(history, index, identity, directory)
     _restore_journal(history, index, identity, header, directory / "journal", purpose)
     _compare(history, index, directory, identity)
-    if (newest := _newest_digest(history, index)).word:
+    newest = _newest_digest(history, index)
+    if newest.word:  # The word packs an entry's index with its digest, and is 0 if none is known.
         acknowledged.store(directory, newest)
     # Last: a directory without an identity is never served.
     is_written = write_new(directory / IDENTITY_NAME, identity.to_json())
@@ -396,9 +418,12 @@ def restore_history(
 
 
 def _newest_digest(history: History, index: int) -> Acknowledged:
-    """Return the newest known digest of the outputs up to `index`. An entry's digest is recorded in
-    a later entry, which the restore cuts off, so the restored replica needs it stored
-    separately."""
+    """Return the newest known digest of the outputs up to `index`.
+
+    When the restored replica starts, it checks its replay against such digests. But the log records
+    an entry's digest in a later entry, and the restore cuts off the entries after `index`. So the
+    last digest is looked up in those entries, and stored in a file of its own.
+    """
     if history.acknowledged.digest_of(index):
         return history.acknowledged
     newest = Acknowledged()
@@ -406,23 +431,29 @@ def _newest_digest(history: History, index: int) -> Acknowledged:
         # An entry may note the digest of the outputs up to the entry that is `distance` before it.
         # A distance of 0 means that it has no such note.
         distance, digest = slots.read_outputs_note(entry.note)
-        if entry.kind == EntryKind.SKIP or (distance and entry.index - distance > index):
+        if entry.kind == EntryKind.SKIP:
             break  # After a SKIP entry, the digests describe a replay that leaves a command out.
-        if distance:
-            newest = Acknowledged(Acknowledged.pack(entry.index - distance, digest))
+        if not distance:
+            continue
+        digested_index = entry.index - distance
+        if digested_index > index:
+            break
+        newest = Acknowledged(Acknowledged.pack(digested_index, digest))
     return newest
 
 
 def _members(history: History) -> dict[int, str]:
     """The members of the backed-up cluster, with their peer addresses."""
     addresses = dict(history.identity.founders)
-    newest = max(history.snapshots, default=None)
-    lists = (
-        [] if newest is None else [read_header(history.snapshots[newest].stable_path).membership]
-    )
-    lists += [body for _, body in history.log_index.configurations]
+    # The newest snapshot holds the membership of its time, and the log holds each change.
+    encoded_memberships: list[bytes] = []
+    newest_snapshot = max(history.snapshots, default=None)
+    if newest_snapshot is not None:
+        header = read_header(history.snapshots[newest_snapshot].stable_path)
+        encoded_memberships.append(header.membership)
+    encoded_memberships += [body for _, body in history.log_index.configurations]
     # Apply the memberships from oldest to newest. Each adds addresses, and drops former members.
-    for body in filter(None, lists):
+    for body in filter(None, encoded_memberships):
         try:
             membership = Membership.decode(body)
         except ConfigurationUnreadable:
@@ -436,10 +467,10 @@ def _restore_snapshot(
     history: History, index: int, identity: Identity, directory: Path
 ) -> SnapshotHeader | None:
     """Rewrite the newest snapshot up to `index`, with the same content and the new identity."""
-    at = max((at for at in history.snapshots if at <= index), default=None)
-    if at is None:
+    snapshot_index = max((start for start in history.snapshots if start <= index), default=None)
+    if snapshot_index is None:
         return None
-    source = history.snapshots[at]
+    source = history.snapshots[snapshot_index]
     header = attrs.evolve(
         read_header(source.stable_path),
         cluster_id=identity.cluster_id,
@@ -447,12 +478,12 @@ def _restore_snapshot(
         membership=b"",
         origin=0,
     )
-    path = directory / DIRECTORY / snapshot_name(at)
+    path = directory / DIRECTORY / snapshot_name(snapshot_index)
     path.parent.mkdir()
     encoder = Encoder(header)
     with path.open("xb") as file, progress("snapshot", source.size, "bytes") as advance:
         file.write(encoder.header())
-        for content in snapshot_content(source, history.identity, at):
+        for content in snapshot_content(source, history.identity, snapshot_index):
             assert len(content) <= CONTENT_BYTES_MAX
             file.write(encoder.chunk(content))
             advance(min(file.tell(), source.size))
@@ -486,12 +517,14 @@ def _restore_journal(
                 journal.write(_without_members(run))
                 journal.sync()
                 advance(journal.log_index.last - first + 1)
+        # The mark of the restore is the body of one more entry, with the log time of the last one.
         mark = Restored(identity.cluster_id, purpose).encode()
         term, time_ns = journal.log_index.last_term, time_ns_of(history, index)
         entry = slots.pack_entry_header(index + 1, term, time_ns, EntryKind.TIME, len(mark)) + mark
-        journal.write(entry + bytes(-len(entry) % 8))
+        journal.write(entry + bytes(-len(entry) % 8))  # Entries are padded to 8 bytes.
         journal.sync()
-        # No vote: no candidate ever asked this replica for one.
+        # Raft's hard state is the term, the vote and the commit index. The vote is 0, since no
+        # candidate ever asked this replica for one.
         journal.write(slots.pack_hard_state(journal.log_index.last_term, 0, journal.log_index.last))
         journal.close()
     except BaseException:
@@ -500,21 +533,20 @@ def _restore_journal(
 
 
 def _without_members(run: bytearray) -> bytearray:
-    """Return the entries of `run`, with the old cluster's membership changes replaced.
+    """Return `run`, a chunk of encoded entries, with the old cluster's membership changes replaced.
 
-    They become SKIP entries for a command that does not exist, which change no state.
+    Removing those entries would shift the indexes of all later ones. So they become SKIP entries
+    for a command that does not exist, which change no state.
     """
     rewritten = bytearray()
     for _, _, slot in slots.slots_of(memoryview(run)):
         entry = slots.unpack_entry(slot)
         if entry.kind == EntryKind.CONFIGURATION:
             body = slots.pack_skip_body(0, 0)
-            slot = memoryview(
-                slots.pack_entry_header(
-                    entry.index, entry.term, entry.time_ns, EntryKind.SKIP, len(body)
-                )
-                + body
+            header = slots.pack_entry_header(
+                entry.index, entry.term, entry.time_ns, EntryKind.SKIP, len(body)
             )
+            slot = memoryview(header + body)
         rewritten += slot
         rewritten += bytes(-len(slot) % 8)
     return rewritten
@@ -529,7 +561,9 @@ def _compare(history: History, index: int, directory: Path, identity: Identity) 
         for run in log.runs(restored.first, index):
             crc = zlib.crc32(_without_members(run), crc)
         crcs.append(crc)
-    if restored.last != index + 1 or crcs[0] != crcs[1]:
+    original_crc, restored_crc = crcs
+    # The new log has one entry more than was restored: the mark of the restore.
+    if restored.last != index + 1 or original_crc != restored_crc:
         raise OperatorError(
             f"What was written to {directory} reads back differently: check the disk."
         )

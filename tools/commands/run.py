@@ -6,7 +6,8 @@ replica keeps running when nobody reads its output.
 
 After its options, `run` has these phases:
 
-1. Import and check the app, unless this is a *plain* restart, which needs nothing from it.
+1. Import and check the app, unless this is a *plain restart*: the replica has run before, and no
+   option needs anything from the app.
 2. Merge the options with those that the replica remembers from its last start (`StartOptions`), and
    build its `ReplicaConfig`.
 3. Plan the backups, and join or bootstrap a cluster if that was asked for.
@@ -340,21 +341,32 @@ def run(
     raise_file_limit()
     directory = lasting_path(directory)
     config_file = SettingsFile.find(config)
-    settings, strict = config_file.app_values(), end_with is None
+    settings = config_file.app_values()
+    # If another command runs this replica, the file's [app] settings may be meant for another app.
+    # The check is then not `strict`: it ignores the settings if this app declares none.
+    strict = end_with is None
+
+    # Phase 1: the app. It is imported and checked here, so that a wrong app cannot create a replica
+    # or change a cluster. A plain restart does neither. It leaves the check to the logic process,
+    # which saves importing the app and `actors` twice.
     joins = bool(join) and not is_member(directory)
-    # The app is imported and checked here, so that a wrong app cannot create a replica or change a
-    # cluster. A plain restart does neither. It leaves the check to the logic process, which saves
-    # importing the app and `actors` twice.
     lists_differences = accept_build and listed
     needs_app = joins or skip or retry or lists_differences
-    is_plain = (directory / BEGUN_NAME).exists() and not needs_app
-    if is_plain and cluster and (directory / IDENTITY_NAME).exists():
-        is_plain = load_identity(directory).app == app  # Corrected members replace the identity.
-    is_checked = not is_plain or (bool(settings) and not strict)
+    has_run_before = (directory / BEGUN_NAME).exists()
+    is_plain_restart = has_run_before and not needs_app
+    if is_plain_restart and cluster and (directory / IDENTITY_NAME).exists():
+        # With --cluster, a corrected list of members replaces the replica's identity file, which
+        # names the app. An app that is new to that file must be checked first.
+        is_plain_restart = load_identity(directory).app == app
+    # The logic process can only check the settings strictly, so a lenient check is made here.
+    needs_lenient_check = bool(settings) and not strict
+    is_checked = not is_plain_restart or needs_lenient_check
     if is_checked:
         _checked_app(app, config_file, strict)
-    shown = [name for name in inspect.signature(run).parameters if name not in HIDDEN_OPTIONS]
-    warnings = list(misspelled_variables(["dir", *shown]))
+    public_options = [
+        name for name in inspect.signature(run).parameters if name not in HIDDEN_OPTIONS
+    ]
+    warnings = list(misspelled_variables(["dir", *public_options]))
     if metrics is not None:
         require_package("prometheus-client")
     if replace is not None and not join:
@@ -364,8 +376,11 @@ def run(
     if lists_differences:
         loaded = _checked_app(app, config_file, strict)
         report_differences(directory, app, loaded, old_sources, json=json)
+
+    # Phase 2: the configuration. In `StartOptions`, None means that an option was not given, and
+    # `or_else` then takes the value that the replica remembers.
     last_start = StartOptions.read(directory)
-    tokens, file_tokens, from_file = find_tokens(token_file, last_start)
+    tokens, file_tokens, token_path = find_tokens(token_file, last_start)
     options = StartOptions(
         host=host,
         port=port,
@@ -387,9 +402,11 @@ def run(
     members = parse_members(member)
     skips = tuple(parse_command(position) for position in skip)
     if skips:
+        # If the skipped entry changes the build, the replica has logged it again at each restart,
+        # and those repetitions must be skipped too.
         skips = with_repeated_upgrades(directory, skips, is_alone=not options.peer_address)
-    history = parse_keep_history(options.keep_history)
-    start = ReplicaConfig(
+    kept_history = parse_keep_history(options.keep_history)
+    replica_config = ReplicaConfig(
         directory=directory,
         app=app,
         app_directory=str(Path.cwd()),
@@ -417,8 +434,8 @@ def run(
         keep_before_release_s=parse_period_or_never(
             options.keep_before_release or DEFAULTS["keep_before_release"]
         ),
-        history_bytes=history.size_bytes,
-        history_s=history.age_s,
+        history_bytes=kept_history.size_bytes,
+        history_s=kept_history.age_s,
         retention_options=options.retention,
         peer_address=options.peer_address or "",
         members=members,
@@ -433,23 +450,28 @@ def run(
         tls_key=renewable_path(options.tls_key),
         tls_authority=renewable_path(options.tls_authority),
         tokens=tokens,
-        token_file=renewable_path(from_file),
+        token_file=renewable_path(token_path),
         file_tokens=file_tokens,
         insecure=bool(options.insecure),
     )
-    if alone and backup is None:  # It may be a copy, whose backups would mix with the original's.
+
+    # Phase 3: backups and membership.
+    if alone and backup is None:
+        # This replica may be a copy of another, and its backups would mix with the original's.
         options = evolve(options, backup=NEVER)
-    backups = plan_backups(directory, options, backup_encrypt_to, warnings)
+    backup_arguments = plan_backups(directory, options, backup_encrypt_to, warnings)
     if options.backup_location and not (joins or start_empty):
-        start = guard_founding(start, options.backup_location, cluster)
-    has_fix = end_with is None and not alone and "fix" in config_file.tables
+        # Do not found an empty cluster where backups show that an earlier one had data.
+        replica_config = guard_founding(replica_config, options.backup_location, cluster)
+    starts_configured_servers = end_with is None and not alone
+    has_fix = starts_configured_servers and "fix" in config_file.tables
     if not has_fix:
         with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
             (directory / FIX_RECORD_NAME).unlink()
     if joins:
-        clusters_ms = join_cluster(start, join, replace, rejoin=rejoin)
+        cluster_election_ms = join_cluster(replica_config, join, replace, rejoin=rejoin)
         if options.election_ms is None:
-            start = evolve(start, election_ms=clusters_ms)
+            replica_config = evolve(replica_config, election_ms=cluster_election_ms)
     if (caller or processes) and web is None and "web" not in config_file.tables:
         option = "--caller" if caller else "--processes"
         raise OperatorError(f"{option} is an option of the web server: add --web PORT.")
@@ -459,14 +481,16 @@ def run(
             "give --cluster too, or name the replica's directory with --dir."
         )
     if cluster:
-        bootstrap_cluster(start, cluster, None if join else replica, members)
-    # Optional features are imported lazily, since replicas that start together compete for cores.
+        bootstrap_cluster(replica_config, cluster, None if join else replica, members)
+
+    # Phase 4: run the replica. The optional features below are imported lazily, since replicas that
+    # start together compete for cores.
     display = Display(directory)
     output = BackgroundOutput(display.print_json if json else display.observe)
     for warning in warnings:
         output.put("warning", {"sentence": warning})
 
-    has_web = web is not None or (end_with is None and not alone and "web" in config_file.tables)
+    has_web = web is not None or (starts_configured_servers and "web" in config_file.tables)
 
     def sidecars(current: ReplicaConfig, address: tuple[str, int]) -> Iterator[Sidecar]:
         """The child processes that start once the replica serves at this address."""
@@ -474,53 +498,59 @@ def run(
             yield replica_web_sidecar(current, address, web, output.put, config, caller, processes)
         if has_fix:
             yield replica_fix_sidecar(current, address, output.put, config)
-        if backups:
-            yield backup_sidecar(backups, output.put)
+        if backup_arguments:
+            yield backup_sidecar(backup_arguments, output.put)
 
-    started = False
-    running: list[Sidecar] = []
+    has_been_ready = False
+    running_sidecars: list[Sidecar] = []
     try:
         with contextlib.ExitStack() as stack:
+            # `servers` tracks the web server and the FIX acceptor, on which readiness also depends.
             servers = Servers.expecting(directory, web=has_web, fix=has_fix)
             if health is not None:
-                probes = serve_health(directory, start.host, health, servers.missing)
+                probes = serve_health(directory, replica_config.host, health, servers.missing)
                 health_port = stack.enter_context(probes)
-                url = f"http://{address_text((start.host, health_port))}"
+                url = f"http://{address_text((replica_config.host, health_port))}"
                 message = f"Health at {url}/livez, /readyz and /leader."
                 output.put("notice", {"sentence": message, "health": url})
             if metrics is not None:
                 require_usable(directory)  # The endpoint needs it to exist.
-                stack.enter_context(metrics_sidecar(start, metrics, output.put))
+                stack.enter_context(metrics_sidecar(replica_config, metrics, output.put))
 
             def observer(event: str, fields: dict[str, Any]) -> None:
                 """Handle an event of the supervisor. The first "ready" starts the sidecars."""
-                nonlocal started
-                if event == "expired":  # A tool that was killed has left its copy of the log.
+                nonlocal has_been_ready
+                if event == "expired":
+                    # The replica has forgotten old data (--forget-after). A tool that was killed
+                    # may have left a copy of the log, which still holds that data.
                     remove_abandoned("leftfold-backup", "leftfold-console")
                     return
                 if event == "tokens_reloaded":
                     if has_web or has_fix:
-                        for sidecar in running:
+                        for sidecar in running_sidecars:
                             renew_gateway_token(sidecar, supervisor.config)
                     return
                 output.put(event, fields)
-                if event == "ready" and not started:
-                    started = True
+                if event == "ready" and not has_been_ready:
+                    has_been_ready = True
                     if warning := remember_keys(directory, backup_encrypt_to):
                         output.put("warning", {"sentence": warning})
                     servers.record()
                     for sidecar in sidecars(supervisor.config, tuple(fields["address"])):
                         servers.watch(sidecar)
-                        running.append(stack.enter_context(sidecar))
+                        running_sidecars.append(stack.enter_context(sidecar))
 
             is_service = end_with is None
             notifier = Notifier.from_environment(servers.is_starting) if is_service else Notifier()
-            supervisor = Supervisor(start, observer, notifier, servers.stop)
+            supervisor = Supervisor(replica_config, observer, notifier, servers.stop)
             if options.backup_location:
+                # If `guard_founding` could not list the backups, this tries again.
                 keep_looking(supervisor, options.backup_location)
             return supervisor.run()
     except OperatorError as error:
-        if not is_checked and not started:  # If the app is at fault, this says it better.
+        if not is_checked and not has_been_ready:
+            # The start has failed with an unchecked app. If the app is at fault, the check raises a
+            # more helpful error.
             _checked_app(app, config_file, strict)
         output.put("failed", {"error": str(error)})
         return EXIT_OPERATOR

@@ -88,11 +88,12 @@ def freeze(
     loaded = load_app(app)
     old = read_schema(file) if file.exists() else None
     try:
-        loaded = loaded if old is None else _numbered(loaded, old, file)
+        if old is not None:
+            loaded = _numbered(loaded, old, file)
     except OperatorError:
         if not accept:
             raise
-        old = None
+        old = None  # With --accept, an app that does not fit the file starts a new schema.
     findings = [] if old is None else _findings(old, loaded, app)
     breaks = any(item.breaks for item in findings)
     if breaks and not accept:
@@ -148,20 +149,22 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
             f"{file} is from an earlier leftfold, and does not record who may call what. To have "
             "that compared, run `leftfold schema freeze` on the code that is in production."
         )
-    findings += (Incompatibility("app", 0, False, warning) for warning in warnings)
+    findings += (_warning("app", sentence) for sentence in warnings)
     breaks = any(finding.breaks for finding in findings)
     is_current = is_frozen(old, loaded)
     schema = full_schema(loaded)
     conditions = rollback_conditions(old, schema)
-    line = summary(conditions, old, schema)
-    listed = [asdict(condition) for condition in conditions]
-    way_back = {} if breaks else {"rollback": line, "rollback_conditions": listed}
-    _report(findings, json, compatible=not breaks, frozen=is_current, **way_back)
+    rollback_line = summary(conditions, old, schema)
+    condition_fields = [asdict(condition) for condition in conditions]
+    rollback = (
+        {} if breaks else {"rollback": rollback_line, "rollback_conditions": condition_fields}
+    )
+    _report(findings, json, compatible=not breaks, frozen=is_current, **rollback)
     if not json and not breaks:
         rest = "" if is_current else f"; {file} is out of date: run `leftfold schema freeze {app}`"
         print(f"App {loaded.name!r} can read all stored data{rest}.")
         if not is_current:
-            print(line)
+            print(rollback_line)
     return 1 if breaks else 0
 
 
@@ -176,33 +179,44 @@ def show(app: str, /, *, json: bool = False) -> None:
         Print the schema as JSON, as `freeze` writes it.
     """
     loaded = load_app(app)
-    print(
-        _text(to_freeze(None, loaded)) if json else "\n".join(_lines(loaded)),
-        end="" if json else "\n",
-    )
+    if json:
+        print(_text(to_freeze(None, loaded)), end="")
+    else:
+        print("\n".join(_lines(loaded)))
 
 
 def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
     """Return the errors and warnings about the change from the frozen schema `old` to this app.
     `name` is the app as module:attribute."""
-    new, code = app.shared_schema(), code_of(app.written, name)
+    new = app.shared_schema()
+    code = code_of(app.written, name)
     refuse_imports_outside(code)
     findings = findings_for(old, app)
-    said = {finding.sentence for finding in findings}
-    findings += (each for each in client_warnings(old, new) if each.sentence not in said)
+    reported = {finding.sentence for finding in findings}
+    findings += (
+        finding for finding in client_warnings(old, new) if finding.sentence not in reported
+    )
     warnings = [
         *settings_as_defaults(app.written, code),
         *login_warnings(old, app, SettingsFile.find()),
     ]
-    findings += (Incompatibility("app", 0, False, each) for each in warnings)
-    findings += (Incompatibility("access", 0, False, each) for each in widenings(old, app))
+    findings += (_warning("app", sentence) for sentence in warnings)
+    findings += (_warning("access", sentence) for sentence in widenings(old, app))
     for unused in unused_functions(app, code):
-        # A new migration that is unused was probably meant to move the values that this release
-        # drops.
-        is_new = unused.kind == "migration" and unused.name not in old.get("ids", ())
-        drops = any(each.kind == "actor" and each.lost_field for each in compare(old, new))
-        findings.append(Incompatibility("app", 0, is_new and drops, str(unused)))
+        # An unused function is normally a warning. But a new migration that is unused was probably
+        # meant to move the values that this release drops, so that case is an error.
+        is_new_migration = unused.kind == "migration" and unused.name not in old.get("ids", ())
+        drops_field = any(
+            change.kind == "actor" and change.lost_field for change in compare(old, new)
+        )
+        breaks = is_new_migration and drops_field
+        findings.append(Incompatibility("app", 0, breaks, str(unused)))
     return findings
+
+
+def _warning(kind: str, sentence: str) -> Incompatibility:
+    """Make a finding that breaks nothing. Its id is 0, since it is not about one class."""
+    return Incompatibility(kind, 0, False, sentence)
 
 
 def _numbered(app: App, frozen: Schema, file: Path) -> App:
@@ -213,13 +227,14 @@ def _numbered(app: App, frozen: Schema, file: Path) -> App:
         raise OperatorError(f"The app does not fit {file}: {error}.") from None
 
 
-def _report(problems: list[Incompatibility], json: bool, **verdicts: object) -> None:
+def _report(findings: list[Incompatibility], json: bool, **verdicts: object) -> None:
+    """Print the findings, errors first. The `verdicts` are further fields for --json."""
     if json:
-        fields = verdicts | {"findings": [problem.to_dict() for problem in problems]}
+        fields = verdicts | {"findings": [finding.to_dict() for finding in findings]}
         print(msgspec.json.encode(fields).decode())
         return
-    for problem in sorted(problems, key=lambda problem: not problem.breaks):
-        print(f"{'error' if problem.breaks else 'warning'}: {problem.sentence}")
+    for finding in sorted(findings, key=lambda finding: not finding.breaks):
+        print(f"{'error' if finding.breaks else 'warning'}: {finding.sentence}")
 
 
 # The file
@@ -268,7 +283,7 @@ def _write(file: Path, schema: Schema) -> None:
 
 def _mode() -> int:
     """The permissions that a new file gets."""
-    mask = os.umask(0)
+    mask = os.umask(0)  # The umask can only be read by setting it.
     os.umask(mask)
     return 0o666 & ~mask
 
@@ -302,20 +317,25 @@ def _lines(app: App) -> list[str]:
 
 
 def _headings(schema: Schema, kind: str) -> list[tuple[str, Schema]]:
-    """The app's declarations of this kind with their headings, by number and then by name."""
-    declared = [
-        (is_named(schema, kind, id), id, definition)
-        for id, definition in schema[f"{kind}s"].items()
-        if "boxed" not in definition and "keyless" not in definition
-    ]
-    declared.sort(key=lambda item: (item[0], item[2]["name"] if item[0] else int(item[1])))
-    return [
-        (
-            f"{kind} {definition['name']}" if named else f"{kind} {id} {definition['name']}",
-            definition,
-        )
-        for named, id, definition in declared
-    ]
+    """Return the heading and the definition of each "actor" or "message" of the app.
+
+    Those that the app has given an id come first, in the order of their ids. The rest are known by
+    their names, and follow in alphabetical order.
+    """
+    numbered: list[tuple[str, Schema]] = []
+    named: list[Schema] = []
+    for id, definition in schema[f"{kind}s"].items():
+        if "boxed" in definition or "keyless" in definition:
+            continue
+        if is_named(schema, kind, id):
+            named.append(definition)
+        else:
+            numbered.append((id, definition))
+    numbered.sort(key=lambda id_and_definition: int(id_and_definition[0]))
+    named.sort(key=lambda definition: definition["name"])
+    headings = [(f"{kind} {id} {definition['name']}", definition) for id, definition in numbered]
+    headings += [(f"{kind} {definition['name']}", definition) for definition in named]
+    return headings
 
 
 def _version(definition: Schema) -> str:
@@ -327,15 +347,17 @@ def _version(definition: Schema) -> str:
 def _handler_text(message: Schema, messages: Schema) -> str:
     """Describe the method that takes this message, and its replies. Return "" if no method takes
     it."""
-    taken = message.get("taken")
-    if taken is None:
+    handler = message.get("taken")
+    if handler is None:
         return ""
-    names = [reply_text(messages[str(reply)]) if reply else "None" for reply in message["replies"]]
-    returns = f" -> {' | '.join(names)}" if taken["kind"] != "on_timer" else ""
-    internal = " from actors only" if taken["internal"] else ""
-    if taken["method"] == message["name"]:
-        return f"{returns}, {PLAIN_KINDS[taken['kind']]}{internal}"
-    return f"{returns}, {taken['kind']} {taken['method']}{internal}"
+    reply_names = [
+        reply_text(messages[str(reply)]) if reply else "None" for reply in message["replies"]
+    ]
+    returns = f" -> {' | '.join(reply_names)}" if handler["kind"] != "on_timer" else ""
+    internal = " from actors only" if handler["internal"] else ""
+    if handler["method"] == message["name"]:
+        return f"{returns}, {PLAIN_KINDS[handler['kind']]}{internal}"
+    return f"{returns}, {handler['kind']} {handler['method']}{internal}"
 
 
 def _fields(definition: Schema) -> list[str]:

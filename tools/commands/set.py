@@ -159,13 +159,16 @@ def set(
     connect = find_cluster(directory, connect).address_list(changes=True)
     with operator_client(connect) as client:
         prepared = client.prepare(PrepareCorrection(actor, key, [*assignments], [*remove]))
+        # With --json, the preview goes to stderr, and only if there is a question to answer.
         if not (json and yes):
             lines = [f"{actor} {key}", *map(_line, prepared.rows)]
             print(*map(one_line, lines), sep="\n", file=sys.stderr if json else sys.stdout)
         if not yes:
             _confirm("Make this change?")
         client.ask(NO_KEY, Correct(why, prepared.changes, prepared.key, prepared.type_id))
-        if not remove:  # A removal shifts the items after it.
+        # Read the values back, unless an item was removed. A removal shifts the items after it, so
+        # the same paths could then lead to other values.
+        if not remove:
             _report_replaced(client, PrepareCorrection(actor, key, [*assignments], []))
     changes = [*map(attrs.asdict, prepared.rows)]
     print(json_module.dumps({"actor": actor, "key": key, "changes": changes}) if json else "Set.")
@@ -184,11 +187,11 @@ def _set_rows(
             flush=True,
         )
     count = bulk.planned[CellOutcome.SET]
-    stop = ""
+    stop_reason = ""
     if not dry_run:
         if count and not yes:
             _confirm(f"Set {counted(count, 'value')}?")
-        stop = _apply(bulk, why)
+        stop_reason = _apply(bulk, why)
     if json:
         report = {
             "actor": bulk.actor,
@@ -205,10 +208,13 @@ def _set_rows(
         print(json_module.dumps(report))
     elif bulk.values_set:
         print(f"Set {counted(bulk.values_set, 'value')}.")
-    elif not stop:
+    elif not stop_reason:
         print("Nothing was changed.")
-    if not dry_run and (lines := [*_left_undone(bulk, stop)]):
-        raise OperatorError("\n".join(lines))
+    if dry_run:
+        return
+    undone = list(_left_undone(bulk, stop_reason))
+    if undone:
+        raise OperatorError("\n".join(undone))
 
 
 def _apply(bulk: BulkCorrection, why: Attribution) -> str:
@@ -222,9 +228,9 @@ def _apply(bulk: BulkCorrection, why: Attribution) -> str:
     return ""
 
 
-def _left_undone(bulk: BulkCorrection, stop: str) -> Iterator[str]:
-    """Yield the lines that say what was not applied. `stop` is why the run ended early, if it
-    did."""
+def _left_undone(bulk: BulkCorrection, stop_reason: str) -> Iterator[str]:
+    """Yield the lines that say what was not applied. `stop_reason` is why the run ended early,
+    if it did."""
     if bulk.values_failed:
         yield f"{counted(bulk.values_failed, 'value')} could not be set."
         yield from bulk.problems
@@ -235,8 +241,8 @@ def _left_undone(bulk: BulkCorrection, stop: str) -> Iterator[str]:
             f"Earlier runs have skipped {counted(bulk.rows_skipped_before, 'row')}: see their files "
             f"{bulk.file.path.stem}.skipped*, and `leftfold streams`."
         )
-    if stop:
-        yield f"{stop} To resume, run the same command again."
+    if stop_reason:
+        yield f"{stop_reason} To resume, run the same command again."
 
 
 def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
@@ -248,13 +254,13 @@ def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
     for outcome, text in OUTCOMES.items():
         if count := bulk.planned[outcome]:
             yield f"{counted(count, 'value')} {text}"
-        for each in bulk.examples[outcome]:
+        for example in bulk.examples[outcome]:
             if outcome is CellOutcome.SET:
-                yield f"  {each['key']}  {each['place']}: {each['before'] or '(absent)'} -> {each['after']}"
+                yield f"  {example['key']}  {example['place']}: {example['before'] or '(absent)'} -> {example['after']}"
             elif outcome is CellOutcome.LEFT_ALONE:
-                yield f"  {each['key']}  {each['place']} stays {each['before'] or 'absent'}"
+                yield f"  {example['key']}  {example['place']} stays {example['before'] or 'absent'}"
             elif outcome is CellOutcome.NO_ACTOR:
-                yield f"  {each['key']}"
+                yield f"  {example['key']}"
     if bulk.may_lack_zeros:
         yield "If a spreadsheet has removed leading zeros from the keys, use JSON instead."
     if bulk.planned[CellOutcome.LEFT_ALONE] and not bulk.planned[CellOutcome.SET]:
@@ -268,8 +274,10 @@ def _report_replaced(client: OperatorClient, request: PrepareCorrection) -> None
         # Preparing the same correction again changes nothing, and gives the present value as
         # `before` and the wanted one as `after`.
         for row in client.query(NO_KEY, request).rows:
-            # In a whole object, hooks are expected to fill in their fields.
-            if row.before != row.after and not (row.after or "").startswith(("{", "[")):
+            # If a whole object or list was set, the app's hooks are expected to fill in fields of
+            # it, so a difference is no surprise.
+            is_compound = (row.after or "").startswith(("{", "["))
+            if row.before != row.after and not is_compound:
                 warning = (
                     f"leftfold: {row.place} is {row.before or 'absent'} now, not {row.after}: a "
                     "hook has recomputed it, or a later command has changed it."
@@ -287,4 +295,5 @@ def _confirm(question: str) -> None:
     answer = sys.stdin.readline()
     if answer.strip().lower() not in ("y", "yes"):
         # An empty answer means that stdin has ended, as in a script. Only then is --yes suggested.
-        raise OperatorError("Nothing was changed." + " To confirm, pass --yes." * (not answer))
+        hint = "" if answer else " To confirm, pass --yes."
+        raise OperatorError("Nothing was changed." + hint)

@@ -105,7 +105,9 @@ def sql(
     """
     if json and format not in (None, "json"):
         raise OperatorError(f"--json contradicts --format {format}: omit one of them.")
-    chosen = "json" if json else format or (FORMATS.get(output.suffix.lower()) if output else None)
+    chosen = "json" if json else format
+    if chosen is None and output is not None:
+        chosen = FORMATS.get(output.suffix.lower())
     if after is None:
         directory = choose_log(directory, before)
     elif at is not None or before is not None:
@@ -154,7 +156,9 @@ def sql(
             result = export(sys.stdout.buffer)
     for note in result.notes:
         print(f"leftfold: {one_line(note)}", file=sys.stderr)
-    return int(result.truncated and rows is None and not accept_inexact)
+    # A table that the default limit has cut short fails, so that a script cannot overlook that.
+    is_cut_by_default = result.truncated and rows is None
+    return 1 if is_cut_by_default and not accept_inexact else 0
 
 
 def _release_in_kept_state(directory: Path | None, release: str) -> tuple[Path, str]:

@@ -100,7 +100,10 @@ def state(
     is_unready = not address and is_running(target.directory) and not address_of(target.directory)
     if at is None and not target.is_stopped and not is_unready:
         addresses = target.addresses()
-        leader = leader_behind(addresses[0]) if len(addresses) == 1 else find_leader(addresses)[0]
+        if len(addresses) == 1:
+            leader = leader_behind(addresses[0])
+        else:
+            leader, _ = find_leader(addresses)
         is_exact = True
         described = _ask(leader, actor, key, path, _app_for_keys(app, address, target.directory))
     else:
@@ -148,7 +151,8 @@ def _replay(
     history = open_history(replica, reach_of(at))
     index, ordinal = position_at(history, at)
     if at is not None and not POSITION.fullmatch(at):
-        at = str(index)  # The replica's environment has another time zone.
+        # `at` is a time. The restart below may change the time zone, so pass on the entry instead.
+        at = str(index)
     options = {"dir": replica, "at": at, "app": app}
     flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
     # A replay needs the replica's environment, such as its hash seed. Unless this process has that
@@ -159,8 +163,8 @@ def _replay(
     try:  # Reject a wrong name now, not after a long replay.
         _check_name(builds.at(index), actor, key)
     except OperatorError:
-        # The build at this index may be one that the cluster has refused. Finding those may take a
-        # replay too, so it is done only now, before the second check.
+        # The name may have been checked against a build that the cluster refused, and that never
+        # ran. Finding the refused builds can take a replay too, so it waits until a check fails.
         leave_out_refused(builds, history, index, index)
         _check_name(builds.at(index), actor, key)
     machine = fold(history, builds.app, index, ordinal, builds.load)
@@ -169,8 +173,10 @@ def _replay(
     type_ = actor_named(machine.app, actor)
     parsed = parse_key(type_, key)
     instances = machine.state.actors[type_.id]
+    # Parsing removes the quotes around a key. If only the key as it was typed exists, the quotes
+    # are part of it.
     if isinstance(parsed, str) and parsed.encode() not in instances and key.encode() in instances:
-        parsed = key  # The quotes are part of the key.
+        parsed = key
     try:
         described = describe(type_, type_.encode_key(parsed), machine.state, path)
     except KeyError:
@@ -178,7 +184,8 @@ def _replay(
     except Rejected as mistake:
         raise OperatorError(f"The path leads nowhere: {mistake.reason}.") from None
     position = {"index": index, "ordinal": ordinal, "time_ns": machine.state.time_ns}
-    return described | position, app is not None or not history.has_warned
+    is_exact = app is not None or not history.has_warned
+    return described | position, is_exact
 
 
 def _check_name(app: App | None, actor: str, key: str) -> None:
@@ -227,10 +234,13 @@ def _ask(address: Address, actor: str, key: str, path: str, app: App | None) -> 
     request = f"{actor}{PATH_SEPARATOR}{path}" if path else actor
     with AdminClient(address) as client:
         answer = client.inspect(request, keys[0])
-        for other in keys[1:]:
-            if answer.status == Status.NO_SUCH_ACTOR:
-                again = client.inspect(request, other)
-                answer = answer if again.status == Status.NO_SUCH_ACTOR else again
+        # If no encoding finds the actor, the answer for the first one is reported.
+        for alternative_key in keys[1:]:
+            if answer.status != Status.NO_SUCH_ACTOR:
+                break
+            alternative_answer = client.inspect(request, alternative_key)
+            if alternative_answer.status != Status.NO_SUCH_ACTOR:
+                answer = alternative_answer
     if answer.status != Status.OK:
         raise OperatorError(_error_message(answer))
     described: Line = msgspec.json.decode(answer.body)

@@ -6,9 +6,19 @@ replica nothing, and works even after a kill -9. A running replica is also asked
 active, whether its clock is right and what its peers run, and its leader is asked about pending
 effects and streams.
 
-`make_report` collects everything in a dict, which is what --json prints, and `_headline` words that
-dict. A replica *offers* the build, the version of the app's code, that it was started with. That
-build need not be the active one.
+`make_report` collects everything in a dict, which is what --json prints, and `_summary` words that
+dict. Most of its topics have a module in tools/replicas/, which supplies the data (`*_status`) and
+the sentences (`*_lines`).
+
+Some terms in the report:
+
+- A replica *offers* the build, the version of the app's code, that it was started with. That build
+  need not be the active one.
+- A *role* is one of the replica's processes, such as consensus or journal.
+- A *reading* is a copy of the counters at one moment. Rates come from two readings.
+- The *hops* are each process's histograms, such as the time that commands spend in it.
+- The *rings* are the queues in shared memory between the processes.
+- A *hold* keeps events in the cluster until an exporter has written them.
 """
 
 import json as json_module
@@ -116,13 +126,13 @@ def status(
             print(json_module.dumps(report, indent=2))
         else:
             console = stdout_console()
-            console.print(_headline(report), soft_wrap=True)
+            console.print(_summary(report), soft_wrap=True)
             if verbose:
                 console.print(_hops(report), _rings(report))
         health = health_for_clients(directory)
-        return (
-            0 if health.is_serving else EXIT_NOT_SERVING if health.is_running else EXIT_NOT_RUNNING
-        )
+        if health.is_serving:
+            return 0
+        return EXIT_NOT_SERVING if health.is_running else EXIT_NOT_RUNNING
     _watch(directory, report, as_json=json, verbose=verbose)
     return 0
 
@@ -155,12 +165,13 @@ def make_report(directory: Path, before: Reading, after: Reading) -> dict[str, A
     pids: dict[str, int] = record.get("pids", {})
     alive = {name: is_leftfold(pid) for name, pid in pids.items()}
     limits = TransportLimits()
-    is_ready = alive.get("supervisor") and record["state"] == "ready"
+    is_alive = alive.get("supervisor", False)
+    is_ready = is_alive and record["state"] == "ready"
     is_leaderless = _counter(after, "consensus", "leader") == 0
     return {
         "directory": str(directory),
         "state": record["state"],
-        "alive": alive.get("supervisor", False),
+        "alive": is_alive,
         "app": record.get("app"),
         "release": record.get("release"),
         "python": record.get("python"),
@@ -172,10 +183,10 @@ def make_report(directory: Path, before: Reading, after: Reading) -> dict[str, A
         "slow": record.get("slow", []),
         "jobs": record.get("jobs"),
         "timers": asdict(LateTimers.of(Window(before, after))),
-        "backlogs": record.get("backlogs") if alive.get("supervisor") else None,
+        "backlogs": record.get("backlogs") if is_alive else None,
         "quarantined": record.get("quarantined"),
-        "stuck": record.get("stuck") if alive.get("supervisor") else None,
-        "migration": _migration(record) if alive.get("supervisor") else None,
+        "stuck": record.get("stuck") if is_alive else None,
+        "migration": _migration(record) if is_alive else None,
         **ask_replica(directory),
         **_ask_cluster(directory),
         "damaged_batch": _damaged_batch(directory) if is_leaderless else None,
@@ -237,8 +248,9 @@ def ask_replica(directory: Path) -> dict[str, Any]:
 
 
 def _damaged_batch(directory: Path) -> str | None:
-    """Say which replicas the cluster waits for because of a damaged batch, if any. A replica that
-    has started during that wait is not ready, so the replica is asked as long as it listens."""
+    """Return a sentence on which replicas the cluster waits for because a batch of the journal is
+    damaged, or None. A replica that starts during such a wait does not become ready. So this asks
+    at its recorded address, and not at `address_of`, which only a ready replica has."""
     if is_running(directory) and (address := recorded_address(directory)):
         with suppress(OperatorError), AdminClient(address, REPLY_TIMEOUT_S) as client:
             return damaged_batch(json_module.loads(client.control(CONTROL_MEMBERS).body)) or None
@@ -246,8 +258,8 @@ def _damaged_batch(directory: Path) -> str | None:
 
 
 def _ask_cluster(directory: Path) -> dict[str, Any]:
-    """The members' releases according to the replica, and effects, holds and sources according to
-    its leader. The values are None if there is no answer."""
+    """Ask the replica which leftfold and Python each member runs, and ask its leader about effects,
+    holds and the sources of imports. The values are None if there is no answer."""
     fields: dict[str, Any] = dict.fromkeys(("members", "effects", "holds", "sources"))
     address = address_of(directory)
     if address is not None:
@@ -290,9 +302,10 @@ def _rates(before: Reading, after: Reading) -> dict[str, float]:
     seconds = Window(before, after).seconds
     rates: dict[str, float] = {}
     for role, name, label in RATES:
-        old, new = _counter(before, role, name), _counter(after, role, name)
-        if old is not None and new is not None and seconds > 0:
-            rates[label] = round(max(0, new - old) / seconds, 1)
+        count_before = _counter(before, role, name)
+        count_after = _counter(after, role, name)
+        if count_before is not None and count_after is not None and seconds > 0:
+            rates[label] = round(max(0, count_after - count_before) / seconds, 1)
     return rates
 
 
@@ -310,7 +323,7 @@ def _percentiles(histogram: HistogramSnapshot) -> dict[str, float]:
 def show(report: dict[str, Any], *, verbose: bool = False) -> Group:
     """The report in human-readable form."""
     tables = (_hops(report), _rings(report)) if verbose else ()
-    return Group(_headline(report), *tables)
+    return Group(_summary(report), *tables)
 
 
 def _migration(record: dict[str, Any]) -> dict[str, Any] | None:
@@ -321,7 +334,7 @@ def _migration(record: dict[str, Any]) -> dict[str, Any] | None:
     return {name: running[name] for name in ("name", "index", "remedy")} | {"elapsed_s": elapsed_s}
 
 
-def _headline(report: dict[str, Any]) -> Text:
+def _summary(report: dict[str, Any]) -> Text:
     """Word the report: everything except the tables of --verbose."""
     state = report["state"]
     if not report["alive"] and state not in FINAL_STATES:
@@ -355,6 +368,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if leaderless := _leaderless_line(report, state):
         lines.append(leaderless)
+    # The counters outlive the replica, but only a live one can be overloaded, behind or stalled.
     consensus: dict[str, int] = report["counters"].get("consensus", {}) if report["alive"] else {}
     lines.extend(filter(None, [overload_line(consensus), lag_line(consensus)]))
     lines.extend(LateTimers(**report.get("timers", {})).lines())
@@ -377,13 +391,7 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(backup_lines(report["backup"]))
     lines.extend(fix_lines(report["fix"]))
     lines.extend(mirror_lines(report.get("mirrors", [])))
-    if report["log"]:
-        lines.append(_retention_line(report["log"]))
-        if report["alive"] and (estimate_ms := report["log"].get("restart_estimate_ms")):
-            lines.append(f"a restart after a crash would take about {estimate_ms / 1000:.0f} s")
-        if refused := report["log"]["refused"]:
-            reason = "this replica was full, not ready or not the leader"
-            lines.append(f"refused: {counted(refused, 'request')}, because {reason}")
+    lines.extend(_log_lines(report))
     if memory := memory_line(report["counters"].get("consensus", {})):
         lines.append(memory)
     if report["rates_per_s"]:
@@ -394,11 +402,25 @@ def _headline(report: dict[str, Any]) -> Text:
     return Text("\n".join([*lines, *slow_lines(report, report["directory"])]))
 
 
+def _log_lines(report: dict[str, Any]) -> list[str]:
+    """Word what is retained on disk, how long a restart would take, and the refused requests."""
+    log = report["log"]
+    if not log:
+        return []
+    lines = [_retention_line(log)]
+    if report["alive"] and (estimate_ms := log.get("restart_estimate_ms")):
+        lines.append(f"a restart after a crash would take about {estimate_ms / 1000:.0f} s")
+    if refused := log["refused"]:
+        reason = "this replica was full, not ready or not the leader"
+        lines.append(f"refused: {counted(refused, 'request')}, because {reason}")
+    return lines
+
+
 def _build_lines(report: dict[str, Any]) -> list[str]:
     lines: list[str] = []
     if report["build"]:
-        other = other_offer(report)
-        offers = f"; this replica offers build {other}" if other else ""
+        offered = other_offer(report)
+        offers = f"; this replica offers build {offered}" if offered else ""
         lines.append(f"build {report['build']} of the app is active{offers}")
     if at_ms := report["counters"].get("logic", {}).get("build_activated_ms"):
         activated = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at_ms / 1000))
@@ -414,6 +436,7 @@ def _processes_line(processes: dict[str, Any]) -> str:
 
 
 def _leaderless_line(report: dict[str, Any], state: str) -> str:
+    """Say why the replica has no leader, or return "" if there is nothing to say."""
     if waiting := report.get("damaged_batch"):
         return waiting
     if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:

@@ -5,10 +5,11 @@ writes (index_files.py). A *step* is one command, timer, result, upgrade or quar
 *published* in batches, and queries see only published steps. Along the way the indexer forks
 *checkpoints*, from which any step can be replayed later (checkpoints.py).
 
-Its arguments are DIRECTORY WORK APP PARENT SINCE [--json], where WORK is the index's directory, and
-SINCE is the index of an entry. It runs with the replica's hash seed (history/worker.py) and only
-reads the replica's directory. While the replica runs, it indexes every entry that the replica has
-acknowledged, and none that is not committed.
+Its arguments are DIRECTORY WORK APP PARENT SINCE [--json]. DIRECTORY is the replica's, WORK is the
+index's directory, PARENT is the server's pid, and SINCE is the index of an entry. The indexer runs
+with the replica's hash seed (history/worker.py) and only reads the replica's directory. While the
+replica runs, the indexer takes every entry that the replica has acknowledged, and none that is not
+committed.
 
 A step reaches the page in four stages:
 
@@ -20,6 +21,9 @@ A step reaches the page in four stages:
 Steps are numbered from 1, and step 0 is the state at which the replay begins. A step *touches* each
 actor that it may have changed. A *reading* of the log is a `History`, which ends where the log
 ended when it was read.
+
+`_index_forever` is the main loop. It calls `Indexer.catch_up` to index the entries of one reading,
+waits for the replica to write more, and hands the next reading to `Indexer.follow`.
 """
 
 import gc
@@ -100,11 +104,17 @@ class Indexer:
     step: int = field(default=0, init=False)
     """The number of the last step that was replayed."""
     _steps: Steps = field(init=False)
+    """Works out the steps of an entry from the entry and the outputs of its replay."""
     _batch: StepBatch = field(factory=StepBatch, init=False)
-    """The steps up to `step` that are not in `_rows` yet."""
+    """The steps up to `step` that are not in `_rows` yet. The batch keeps ordinary commands as
+    columns, in `commands`, and the rest, such as timers and failed commands, in `others`."""
     _changes: FieldChanges = field(init=False)
+    """Adds to `_rows` which actors each step has touched, and which fields it has changed."""
     _rows: Rows = field(factory=Rows, init=False)
+    """The rows that are not in SQLite yet. Two of its lists are flat, with one row's values after
+    another's: `touches` has rows of (step, actor), and `changes` of (actor, field, step, value)."""
     _warning: str = field(default="", init=False)
+    """The first warning of the replay, which the page shows."""
     _database: sqlite3.Connection | None = field(default=None, init=False)
     """The index's database. It is closed before each fork, which SQLite's locks do not survive."""
     _published: int = field(default=0, init=False)
@@ -118,8 +128,9 @@ class Indexer:
     _start: int = field(init=False)
     """The entry after which the replay began, or 0 if it began with the empty state."""
     _start_ns: int = field(init=False)
+    """The log time at which the replay began."""
     _last: int = field(default=0, init=False)
-    """The entry up to which it is catching up."""
+    """The last entry that `catch_up` is to index."""
     _skips: set[tuple[int, int]] = field(init=False)
     """The (index, ordinal) of the commands that an operator had skipped when the indexer
     started."""
@@ -129,10 +140,14 @@ class Indexer:
 
     def __attrs_post_init__(self) -> None:
         check_index(self.history, self.history.last)
-        start, position = self.history.earliest or 0, memoryview(bytearray(24)).cast("Q")
+        start = self.history.earliest or 0
+        # The machine writes here what it is running: the index, the ordinal and the message's id.
+        position = memoryview(bytearray(24)).cast("Q")
         self.machine = begin(self.history, self.builds.app, start, position, load=self.builds.load)
-        self._start, self._start_ns = start, time_ns_of(self.history, max(1, start))
-        self._last, self._skips = max(start, _last_final(self.history)), set(self.history.skips)
+        self._start = start
+        self._start_ns = time_ns_of(self.history, max(1, start))
+        self._last = max(start, _last_final(self.history))
+        self._skips = set(self.history.skips)
         self._changes = FieldChanges(self.machine, position, self._rows)
         self._steps = Steps(self.machine)
         self._changes.record_all(0)
@@ -157,126 +172,167 @@ class Indexer:
         self._publish()
 
     def follow(self, history: History) -> bool:
-        """Continue with a newer reading of the log; return False if it diverges.
+        """Continue with a newer reading of the log, or return False if the index must be rebuilt.
 
-        That happens when a later leader overwrote the last entries of a replica that had stopped,
-        compaction removed some, or an operator skipped a command. The index must not keep what the
-        replica has forgotten, either.
+        The index must be rebuilt in four cases:
+
+        - A later leader has overwritten the last entries of a replica that had stopped.
+        - Compaction has removed entries that are not indexed yet.
+        - An operator has skipped a command, which changes the state from there on.
+        - The index holds data that the replica has deliberately forgotten (--forget-after).
         """
         index = self.machine.state.index
         terms = [entry.term for entry, _ in history.entries(index, index)]
-        is_same = self._last_term is None or terms == [self._last_term]
-        if not is_same or history.first > index + 1 or set(history.skips) - self._skips:
+        is_overwritten = self._last_term is not None and terms != [self._last_term]
+        has_gap = history.first > index + 1
+        if is_overwritten or has_gap or set(history.skips) - self._skips:
             return False
         # The index begins before a time whose data the replica is to forget, and the replica has
         # now dropped that part of its log. So the index has to be built again without it.
         is_expired = self._start_ns <= self.machine.state.forgetting.expired.time_ns
         if is_expired and history.kept_from > max(1, self._start):
             return False
-        self.history, self._last = history, max(index, _last_final(history))
+        self.history = history
+        self._last = max(index, _last_final(history))
         self.machine.extend(history)
         return True
 
     def _index(self, entry: EntryHeader, body: memoryview) -> None:
+        """Append an entry to the checkpoints' copy, replay it, and record its steps."""
         self.copy.write(ENTRY_HEADER.pack(entry.index, entry.time_ns, entry.kind, len(body)))
         self.copy.write(body)
-        self._last_term, before = entry.term, self.step
+        self._last_term = entry.term
+        step_before = self.step
         if entry.kind in RUN_KINDS:
             self._index_runs(entry, body)
         else:
             self._index_other(entry, body)
-        self._since_checkpoint += 2 + self.step - before
+        self._since_checkpoint += 2 + self.step - step_before
 
     def _index_runs(self, entry: EntryHeader, body: memoryview) -> None:
         """Replay an entry that runs handlers, and record its steps and their changes."""
         batch, rows = self._batch, self._rows
         # Note where each list ends now, to find what this entry adds to it.
-        commands, others = len(batch.commands.ordinal), len(batch.others)
-        touches, changes = len(rows.touches), len(rows.changes)
-        self._changes.first_step = first = self.step + 1
-        egress = self.machine.replay(entry, body)
+        commands_start, others_start = len(batch.commands.ordinal), len(batch.others)
+        touches_start, changes_start = len(rows.touches), len(rows.changes)
+        self._changes.first_step = first_step = self.step + 1
+        egress = self.machine.replay(entry, body)  # The entry's replies and events, as bytes.
         self._changes.record_changed()
         self._steps.collect(batch, entry, body, egress)
         self._batch_bytes += len(body) + len(egress)
-        ordinals = batch.commands.ordinal[commands:]
-        if len(batch.others) > others:
-            ordinals += [other.step.ordinal for other in batch.others[others:]]
+
+        # An ordinal is a position within the entry. List those of the entry's steps, in order.
+        ordinals = batch.commands.ordinal[commands_start:]
+        if len(batch.others) > others_start:
+            ordinals += [other.step.ordinal for other in batch.others[others_start:]]
             ordinals.sort()
         self.step += len(ordinals)
+
+        # A TIME entry may run a batch of a job, which is unrelated to `batch`. Each of its steps is
+        # the job's visit to an actor.
         if entry.kind == EntryKind.TIME and self.machine.batch_in(body):
-            visits = [other.step for other in batch.others[others:]]
+            visits = [other.step for other in batch.others[others_start:]]
             record_batch(rows, self.machine, visits, self.step)
-        # A command that reaches thousands of actors takes as long to replay as thousands of others.
-        self._since_checkpoint += max(0, (len(rows.touches) - touches) // 2 - len(ordinals))
-        # The changes were recorded under `first` plus their ordinal. But some slots of an entry,
-        # such as those that open sessions, are no steps. If the ordinals have such gaps, renumber
-        # the steps in the flat rows: (step, actor) and (actor, field, step, value).
+
+        # A command that reaches thousands of actors takes as long to replay as thousands of
+        # commands. So every touch beyond one per step counts as a step's worth of work.
+        touch_count = (len(rows.touches) - touches_start) // 2
+        self._since_checkpoint += max(0, touch_count - len(ordinals))
+
+        # The changes were recorded under `first_step` plus their ordinal. But some slots of an
+        # entry, such as those that open sessions, are no steps. If the ordinals have such gaps,
+        # renumber the steps in the flat rows: (step, actor) and (actor, field, step, value).
         if ordinals and ordinals[-1] >= len(ordinals):
-            steps = {first + ordinal: step for step, ordinal in enumerate(ordinals, first)}
-            rows.touches[touches::2] = map(steps.__getitem__, rows.touches[touches::2])
-            rows.changes[changes + 2 :: 4] = map(steps.__getitem__, rows.changes[changes + 2 :: 4])
-        is_in_steps = len(rows.touches) == touches or rows.touches[-2] <= self.step
+            step_by_recorded = {
+                first_step + ordinal: step for step, ordinal in enumerate(ordinals, first_step)
+            }
+            renumber = step_by_recorded.__getitem__
+            rows.touches[touches_start::2] = map(renumber, rows.touches[touches_start::2])
+            rows.changes[changes_start + 2 :: 4] = map(
+                renumber, rows.changes[changes_start + 2 :: 4]
+            )
+        # The step of the last touch is the next to last value of the flat list.
+        is_in_steps = len(rows.touches) == touches_start or rows.touches[-2] <= self.step
         assert is_in_steps, f"entry {entry.index} has changed an actor outside of its steps"
 
     def _index_other(self, entry: EntryHeader, body: memoryview) -> None:
-        """Index an entry that may change any actor. A migration's changes count as its
-        upgrade's."""
+        """Index an entry that may change any actor, such as an upgrade or a quarantine.
+
+        The entry becomes at most one step, so a migration's changes count as its upgrade's. They
+        are found by comparing all actors afterwards.
+        """
         machine, rows = self.machine, self._rows
-        self._add_batch()
-        before, build, self._changes.first_step = machine.state, machine.build, None
+        self._add_batch()  # This entry's step bypasses the batch, so earlier steps must go first.
+        state_before, build_before = machine.state, machine.build
+        self._changes.first_step = None  # Record nothing during the replay.
         migrations = self._steps.of(entry, body, machine.replay(entry, body))
         is_quarantine = entry.kind == EntryKind.QUARANTINE
         # An upgrade replaces the state object. If the state is the same but the build is not, the
         # entry becomes a step only if a field turns out to have changed.
-        is_step = is_quarantine or machine.state is not before
-        if not is_step and machine.build == build:
+        is_step = is_quarantine or machine.state is not state_before
+        if not is_step and machine.build == build_before:
             return
-        touches, changes = len(rows.touches), len(rows.changes)
+        touches_start, changes_start = len(rows.touches), len(rows.changes)
         self._changes.record_all(self.step + 1)
-        # New rules alone may also change actors: they drop what no snapshot can hold.
-        if is_step or any(name != TOUCHED for name in rows.changes[changes + 1 :: 4]):
+        # A new cluster version alone may also change actors: it drops what no snapshot can hold.
+        # TOUCHED is the pseudo-field that is recorded for an actor of which no field has changed.
+        recorded_fields = rows.changes[changes_start + 1 :: 4]
+        if is_step or any(name != TOUCHED for name in recorded_fields):
             self.step += 1
-            name = machine.build.name if machine.build and machine.build != build else ""
+            name = machine.build.name if machine.build and machine.build != build_before else ""
             kind = "quarantine" if is_quarantine else "upgrade"
-            note = f"ran {migrations[0].name}" if migrations else ""
+            message = f"{kind} {name}".strip()
+            outcome = f"ran {migrations[0].name}" if migrations else ""
+            # The columns of `steps`: step, entry, ordinal and time_ns; and then kind, message,
+            # actor, key, caller, status, body, outcome, via, result and touches_own_actor.
             position = self.step, entry.index, 0, entry.time_ns
-            row = kind, f"{kind} {name}".strip(), "", "", None, OK, b"", note, None, None, False
+            row = kind, message, "", "", None, OK, b"", outcome, None, None, False
+            # `rows.steps` takes columns, so each value becomes a column of one row.
             rows.steps.append([[value] for value in (*position, *row)])
-        else:
-            del rows.touches[touches:], rows.changes[changes:]
+        else:  # There is no step, so take back what was recorded for it.
+            del rows.touches[touches_start:]
+            del rows.changes[changes_start:]
 
     def _add_batch(self) -> None:
-        """Turn the batch into the columns of `steps`."""
+        """Turn the batch into the columns of the table `steps`, and start an empty batch."""
         batch, self._batch = self._batch, StepBatch()
         if not len(batch):
             return
         app, commands = self.machine.app, batch.commands
         steps = range(self.step + 1 - len(batch), self.step + 1)
-        # For each step of the batch, 1 if it has touched any actor, and else 0.
-        touches = list(map(dict.fromkeys(self._rows.touches[::2], 1).get, steps, repeat(0)))
+        # For each step of the batch, 1 if it has touched any actor, and else 0. A batch may be
+        # large, and `map` does the lookups without a loop in Python.
+        touching_steps = dict.fromkeys(self._rows.touches[::2], 1)
+        touches = list(map(touching_steps.get, steps, repeat(0)))
+        # The columns of the ordinary commands. A `Constant` has the same value in every row.
         columns: list[Sequence[Any] | Constant] = [
-            commands.log_index,
+            commands.log_index,  # entry
             commands.ordinal,
             commands.time_ns,
-            Constant("command"),
-            batch.by_route(app, lambda route: route.message.__name__),
-            batch.by_route(app, lambda route: actor_name(route.actor)),
-            batch.key_texts(app),
+            Constant("command"),  # kind
+            batch.by_route(app, lambda route: route.message.__name__),  # message
+            batch.by_route(app, lambda route: actor_name(route.actor)),  # actor
+            batch.key_texts(app),  # key
             by_value(commands.caller, lambda caller: caller or NULL),
-            Constant(OK),
+            Constant(OK),  # status
             list(map(bytearray, commands.body)),
-            list(map(bytearray, commands.reply)),
+            list(map(bytearray, commands.reply)),  # outcome
             Constant(str(Via.CLIENT)),
-            Constant(NULL),
+            Constant(NULL),  # result
         ]
         if batch.others:
-            rows = (_row(other.entry, other.step) for other in batch.others)
+            # Turn the rows of the other steps into columns too, and merge them in, in log order.
+            other_rows = (_row(other.entry, other.step) for other in batch.others)
+            other_columns = zip(*other_rows, strict=True)
             columns = [
-                batch.merged(repeat(own.value) if isinstance(own, Constant) else own, others)
-                for own, others in zip(columns, zip(*rows, strict=True), strict=True)
+                batch.merged(
+                    repeat(column.value) if isinstance(column, Constant) else column, other_column
+                )
+                for column, other_column in zip(columns, other_columns, strict=True)
             ]
-            for at, other in enumerate(batch.others):
-                touches[other.after + at] = 0
+            # `other.after` is the number of ordinary commands before that step.
+            for others_before, other in enumerate(batch.others):
+                touches[other.after + others_before] = 0
         # The last column is `touches_own_actor`. A client's command that has succeeded and touched
         # any actor has also touched its own. For the other steps, it is left 0.
         self._rows.steps.append([steps, *columns, touches])
@@ -287,12 +343,13 @@ class Indexer:
         if self.step in self.checkpoints.pids:
             return
         self._write()
-        self._commit()
+        self._commit()  # This also closes the database, which must not be open during the fork.
         skips, load = self.history.skips, self.builds.load
         position = self._changes.position
         travel = TimeTravel(self.machine, position, self.work, self.copy.tell(), skips, load)
         travel.app_name = self.app_name or self.history.identity.app
         self.checkpoints.add(self.step, travel.answer)
+        # Replace the index's list of checkpoints with those that exist now.
         database = self._write()
         database.execute("delete from checkpoints")
         steps = [(step,) for step in self.checkpoints.pids]
@@ -305,13 +362,15 @@ class Indexer:
     def _write(self) -> sqlite3.Connection:
         """Insert all rows, and return the connection, whose transaction stays open."""
         self._add_batch()
-        self._batch_bytes, self._database = 0, self._database or connect(self.work)
+        self._database = self._database or connect(self.work)
+        self._batch_bytes = 0
         self._rows.write(self._database)
         return self._database
 
     def _publish(self) -> None:
         """Write the rows so far, and make their steps visible to queries."""
-        database, self._published = self._write(), self.step
+        database = self._write()
+        self._published = self.step
         sort_changes(database)
         write_metadata(database, self._metadata().items())
         self._commit()
@@ -327,6 +386,7 @@ class Indexer:
         self._commit()
 
     def _commit(self) -> None:
+        """Flush the copy of the entries, and commit and close the database."""
         self.copy.flush()
         if self._database is not None:
             self._database.commit()
@@ -369,7 +429,8 @@ def _row(entry: EntryHeader, step: Step) -> tuple[object, ...]:
 
 
 def _result_text(step: Step) -> str | None:
-    """What a step was given; for an operator's step, a sentence that says who took it and why."""
+    """Return the text for the column `result`: the result that the step's handler was given. For an
+    operator's step, it is a sentence that says who took the step and why."""
     if step.via is Via.OPERATOR:
         return f"Reason given by {step.result['by'] or 'the operator'}: {step.result['reason']}"
     return text_of(step.result)
@@ -433,16 +494,21 @@ def _index_forever(
         time.sleep(POLL_S)
     with (work / ENTRIES).open("ab") as copy:
         indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
-        signature, files, is_settled = None, set[Path](), False
+        signature = None
+        files = set[Path]()
+        is_settled = False  # Whether the last two readings began with the same signature.
         while True:
             with closing(indexer):  # An error is written to the index, which must not be locked.
                 indexer.catch_up(as_json=as_json)
             time.sleep(POLL_S)
             # Modification times are coarse, so the log is read once more after the last change.
-            while (now := _signature(directory)) == signature and is_settled:
+            new_signature = _signature(directory)
+            while new_signature == signature and is_settled:
                 time.sleep(POLL_S)
+                new_signature = _signature(directory)
             _wait_while_starting(directory)
-            is_settled, signature = now == signature, now
+            is_settled = new_signature == signature
+            signature = new_signature
             files_before, files = files, _log_files(directory)
             first = indexer.machine.state.index + 1
             history = _read_again(history, first, has_same_files=files == files_before)

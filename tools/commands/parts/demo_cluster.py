@@ -65,9 +65,11 @@ class Sender:
         self.thread.start()
 
     def _run(self) -> None:
-        (host, port), *others = self.addresses
+        (host, port), *fallbacks = self.addresses
         try:
-            self.sent = asyncio.run(send(host, port, self.orders, self._on_progress, tuple(others)))
+            self.sent = asyncio.run(
+                send(host, port, self.orders, self._on_progress, tuple(fallbacks))
+            )
         except BaseException as failure:  # noqa: BLE001 - raised where it is waited for
             self.failure = failure
 
@@ -186,10 +188,12 @@ def _wait_until_caught_up(layout: Layout) -> tuple[int, list[str]]:
 
 
 def _compare(console: Console, members: Members, flow: OrderSource) -> bool:
+    """Print the three comparisons that end the demo, and return whether all agree. This stops the
+    replicas."""
     layout = members.layout
     symbols = sorted(flow.symbols)
-    (host, port), *others = layout.addresses
-    answered = books_digest(run_until_sigterm(query_books(host, port, symbols, tuple(others))))
+    (host, port), *fallbacks = layout.addresses
+    answered = books_digest(run_until_sigterm(query_books(host, port, symbols, tuple(fallbacks))))
     expected = books_digest(_reference_books(flow, symbols))
     index, outputs = _wait_until_caught_up(layout)
     members.stop()

@@ -66,7 +66,9 @@ def unfinished(directory: Path, positions: Sequence[str]) -> list[str]:
     if not positions:
         return []
     history = open_history(directory)
-    return [each for each in positions if not was_applied(history, parse_command(each)[0])]
+    return [
+        position for position in positions if not was_applied(history, parse_command(position)[0])
+    ]
 
 
 def check_server(directory: Path) -> ForkServer:
@@ -88,7 +90,9 @@ class Check:
         arguments = [app, str(directory), str(last), *skips]
         environment = {**server.environment(), "PYTHONDONTWRITEBYTECODE": "1"}
         with ExitStack() as stack:
-            (stdin, requests), (answers, stdout) = os.pipe(), os.pipe()
+            # The fork reads our requests from its stdin, and writes its answers to its stdout.
+            stdin, requests = os.pipe()
+            answers, stdout = os.pipe()
             self._requests = stack.enter_context(open(requests, "wb", buffering=0))
             self._answers = stack.enter_context(open(answers, "rb"))
             self._errors = stack.enter_context(tempfile.TemporaryFile())
@@ -132,6 +136,8 @@ class Check:
         self._resources.close()
 
     def _answer(self) -> Any:
+        """Read the next answer. If the process has ended instead, raise OperatorError with what it
+        printed."""
         if (line := self._answers.readline()).endswith(b"\n"):
             return msgspec.json.decode(line)
         code = self._process.wait()
@@ -156,19 +162,22 @@ def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator
     """Yield the checking process's answers as JSON lines. The first is the verdict: why the saved
     code cannot continue the log, or "" if it can. The second is the report on the last commands,
     which is computed only once a line on stdin asks for it."""
-    requests, flush = worker.take_stdin(), b""
+    requests = worker.take_stdin()
     load_app(app)
-    # Its files stay open. A restart takes snapshots, after which the replica may remove them.
+    # Open the log now, and keep its files open for the report. The restart in between takes a
+    # snapshot, after which the replica may remove those files.
     history = open_history(directory)
     builds = None
     try:
         builds = builds_for_replay(history, local_name=app)
-        # Imported here, for the report too: the build with which the newest state is loaded.
+        # This is the build with which the newest state is loaded. It is imported before the fork,
+        # so that the report need not import it again.
         active = builds.app_of(newest_stored_build(history) or builds.start)
     except OperatorError as error:
         refusal = str(error)
     else:
-        # What the app's code leaves in its modules must not reach the report's replays.
+        # The replay runs in a fork, because the app's code may leave values in its modules, which
+        # must not reach the report's replays.
         words = memoryview(mmap.mmap(-1, 8 * (HAS_REPLAYED + 1))).cast("Q")
         compute = partial(_refusal, history, builds, active, skips, words)
         try:
@@ -178,7 +187,7 @@ def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator
             return
     yield msgspec.json.encode(refusal) + b"\n"
     # An empty chunk makes `worker.serve` flush, so the verdict arrives before the wait below.
-    yield flush
+    yield b""
 
     if builds is not None and requests.readline():
         builds.find_activations(history)
@@ -207,14 +216,20 @@ def _refusal(
 def _watch(history: History, words: memoryview, replay: ForkedProcess) -> int:
     """Wait for the replay's exit code. Raises EndlessCommand if the replay is stuck in a command,
     unless the replica has finished that command, which is then only slow."""
-    # `waits` counts the consecutive looks that have found the replay at the position `seen`.
-    seen, waits = (0, 0), 0
+    previous_position = (0, 0)
+    stalled_looks = 0  # How many looks in a row have found the replay at the same position.
     while True:
         with suppress(subprocess.TimeoutExpired):
             return replay.wait(WATCH_S)
-        index, ordinal = position = words[INDEX], words[ORDINAL]
-        seen, waits = position, waits + 1 if position == seen else 0
-        is_stuck = index and waits * WATCH_S >= STUCK_S and not words[HAS_REPLAYED]
+        index, ordinal = words[INDEX], words[ORDINAL]
+        if (index, ordinal) == previous_position:
+            stalled_looks += 1
+        else:
+            previous_position = index, ordinal
+            stalled_looks = 0
+        # The position also stands still before the first command, and after the last.
+        is_replaying = index != 0 and not words[HAS_REPLAYED]
+        is_stuck = is_replaying and stalled_looks * WATCH_S >= STUCK_S
         if is_stuck and not was_applied(history, index):
             replay.kill()
             raise EndlessCommand(f"{index}.{ordinal}")

@@ -29,14 +29,15 @@ def is_source(path: Path, app: str) -> bool:
         return True
     if path.suffix != ".py" or any(map(_is_ignored, path.parts)):
         return False
-    own = app.partition(":")[0].split(".")
-    parts = (part for part in path.parts if part.removesuffix(".py") not in own)
-    return not any(fnmatch(part, pattern) for part in parts for pattern in TESTS)
+    # A name that looks like a test's still counts as source if it is part of the app's module path.
+    app_module_parts = app.partition(":")[0].split(".")
+    other_parts = (part for part in path.parts if part.removesuffix(".py") not in app_module_parts)
+    return not any(fnmatch(part, pattern) for part in other_parts for pattern in TESTS)
 
 
 def is_save(path: Path, root: Path, data: Path, app: str, *, is_new: bool) -> bool:
     """Whether a change to this path should reload the app. A folder that is moved into the project
-    causes no event for its files."""
+    causes no event for its files, so a new folder is searched for sources."""
     relative = path.relative_to(root)
     if _is_data(path, root, data) or any(map(_is_ignored, relative.parts)):
         return False
@@ -48,8 +49,8 @@ def _is_data(path: Path, root: Path, data: Path) -> bool:
     """Whether the path is in the data directory, or in a data directory that was set aside. A
     replica keeps the sources of other builds there."""
     name = re.compile(rf"{re.escape(data.name)}(\.\d+)?")
-    folders = (each for each in (path, *path.parents) if root in each.parents)
-    return any(each.parent == data.parent and name.fullmatch(each.name) for each in folders)
+    folders = (folder for folder in (path, *path.parents) if root in folder.parents)
+    return any(folder.parent == data.parent and name.fullmatch(folder.name) for folder in folders)
 
 
 def _files_under(folder: Path) -> Iterator[Path]:

@@ -4,7 +4,8 @@ Their ports stay the same across restarts, and the page's port stays open: this 
 socket, so a request that arrives during a restart waits for the next web server. A restart prints
 only what is new, and whatever goes wrong.
 
-The replica and the servers are forks of interpreters that stay, so a restart imports only the app.
+The replica and the servers are forked from long-lived *interpreters* (`ForkServer`), which have
+imported leftfold already. So a restart imports only the app.
 
 Each child process is a `Sidecar`, which reports what happens to it as events. `prepare` starts the
 interpreters once. A restart is then `stop` and `start`. `start` launches only the replica, and its
@@ -67,7 +68,9 @@ class Generation:
 
     def stop(self) -> None:
         """Stop the servers and the replica, and wait until they have exited."""
-        for _ in range(2):  # The replica may get its servers while it is being stopped.
+        # The replica may become ready while it is being stopped, which starts its servers on
+        # another thread. The second round stops those.
+        for _ in range(2):
             for process in (*self.servers, self.replica):
                 process.stop()
 
@@ -115,6 +118,7 @@ class Processes:
     _is_draining: bool = field(default=False, init=False)
     """Whether the replica has reported that it is stopping."""
     _showing: threading.Lock = field(factory=threading.Lock, init=False)
+    """Lets only one of the threads that deliver events use `_display` and `_notices` at a time."""
 
     @property
     def is_serving(self) -> bool:
@@ -198,7 +202,8 @@ class Processes:
         if event == "exited":
             self.say(f"The replica {fields['reason']}. It starts again when you save.")
         elif event == "output" and "process" not in fields:
-            # A failed start is printed both as text and as the event "failed".
+            # The replica reports a failed start twice: as a line with " leftfold: ", and as the
+            # event "failed". Only the event is shown.
             if " leftfold: " not in fields["line"]:
                 self.say(fields["line"])
         elif event not in ROUTINE_EVENTS:
@@ -219,6 +224,7 @@ class Processes:
             running.replica.hurry()
 
     def _start_servers(self) -> None:
+        """Start the servers and the app's own routes, now that the replica is ready."""
         assert self._running is not None
         self._running.servers = self._running.servers or self._new_servers()
         for server in self._running.servers:
@@ -249,7 +255,8 @@ class Processes:
             servers.append(self._new_acceptor())
         for server in servers:
             server.environment = {TOKEN_VARIABLE: "", **reporting_environment(self.directory)}
-            server.interpreter = self._interpreters[server.arguments[0]]
+            command = server.arguments[0]  # "web" or "fix".
+            server.interpreter = self._interpreters[command]
         return servers
 
     def _new_web_server(self, pages: socket.socket) -> Sidecar:
@@ -262,7 +269,7 @@ class Processes:
     def _new_acceptor(self) -> Sidecar:
         fix = fix_sidecar(self.app, self._address, self.directory, self._show)
         if self._fix is not None:
-            fix.arguments = self._fix.arguments
+            fix.arguments = self._fix.arguments  # This keeps the previous acceptor's port.
         self._fix = fix
         return fix
 

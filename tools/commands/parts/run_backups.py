@@ -48,11 +48,13 @@ def plan_backups(
     if (location := options.backup_location) is None:
         _without_backups(directory, options, keys, warnings)
         return []
-    if not keys and (keys := remembered_keys(directory)):
-        warnings.append(
-            "backup-encrypt-to is not set, so backups are encrypted to the keys that were "
-            f"last used. For unencrypted backups, remove the file {directory / KEYS_NAME}."
-        )
+    if not keys:
+        keys = remembered_keys(directory)
+        if keys:
+            warnings.append(
+                "backup-encrypt-to is not set, so backups are encrypted to the keys that were "
+                f"last used. For unencrypted backups, remove the file {directory / KEYS_NAME}."
+            )
     every = options.backup_every or DEFAULTS["backup_every"]
     keep = options.backup_keep or DEFAULTS["backup_keep"]
     return backup_arguments(directory, location, every, keep, options.backup_max_age, keys)
@@ -61,8 +63,9 @@ def plan_backups(
 def _without_backups(
     directory: Path, options: StartOptions, keys: tuple[str, ...], warnings: list[str]
 ) -> None:
+    """Warn about what suggests that backups were intended, and forget the earlier ones' record."""
     if keys:
-        parse_recipients(keys)
+        parse_recipients(keys)  # This call only refuses an invalid key.
     if options.backup is None and (directory / RECORD_NAME).exists():
         warnings.append(
             "This replica took backups when it last ran, and takes none now: `backup` is not set."
@@ -81,23 +84,30 @@ def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> Replic
     directory, members = config.directory, config.members
     if (directory / IDENTITY_NAME).exists():
         identity = load_identity(directory)
-        # A term proves nothing: a replica that waits for the log learns it from any peer.
+        # Only an initial member of a cluster, with no entries yet, could still found one. Having a
+        # Raft term proves nothing: a replica that waits for the log learns the term from any peer.
         if not identity.founders or past_of(directory).has_entries:
             return config
-        cluster, members = identity.cluster_id.hex(), members or identity.founders
+        cluster = identity.cluster_id.hex()
+        members = members or identity.founders
+    has_peers = len(members) >= 2
     try:
         objection = _objection(location, cluster)
     except OperatorError as error:
-        remedy = "Start it again" if len(members) < 2 else "It goes on"
+        remedy = "It goes on" if has_peers else "Start it again"
         objection = f"{UNLISTED} {error} {remedy} once they can be listed. {CONSENT}"
-    if objection and len(members) < 2:
+    if objection and not has_peers:
         raise OperatorError(objection)
     return evolve(config, objection_to_founding=objection)
 
 
 def keep_looking(supervisor: Supervisor, location: str) -> None:
-    """If the backups could not be listed, try again in the background, and ask the supervisor to
-    restart the replica with the answer. The thread must start no process: that would die with it."""
+    """If `guard_founding` could not list the backups, try again in a thread until that works.
+
+    The thread then updates the config's objection, and asks the supervisor to restart the replica.
+    It gives up if the replica has meanwhile received entries from its peers. The thread leaves the
+    restart to the supervisor, because a process that it started would die when the thread ends.
+    """
 
     def look() -> None:
         directory = supervisor.config.directory

@@ -121,6 +121,7 @@ class Display:
         """Print an app's JSON without any prefix that a log collector would see."""
         if not (line.startswith("{") and line.isascii() and line.isprintable()):
             line = json_module.dumps(structured)
+        # systemd's journal takes a line's level from this prefix, and then removes it.
         prefix = f"<{level}>" if self.lines.journal else ""
         self.lines.write_plain(f"{prefix}{line}\n")
 
@@ -140,7 +141,9 @@ class Display:
         port_for_redis = record.get("resp_port")
         resp = f", for clients of Redis on port {port_for_redis}" if port_for_redis else ""
         replayed = ""
-        now_s, began_s, self.recovery_began_s = time.monotonic(), self.recovery_began_s, None
+        now_s = time.monotonic()
+        began_s = self.recovery_began_s
+        self.recovery_began_s = None
         if began_s is not None and now_s >= self.quiet_until_s:
             replayed = f", after {now_s - began_s:.1f} s of recovery"
         level = f"<{INFO}>" if self.stdout.journal else ""
@@ -155,17 +158,21 @@ class Display:
         kind = PROGRESS[event]
         if event != "snapshotting" and self.recovery_began_s is None:
             self.recovery_began_s = now_s
-        done, of, rate = fields[kind.done], fields.get(kind.of, 0), fields.get("rate", 0.0)
+        done = fields[kind.done]
+        total = fields.get(kind.of, 0)
+        rate = fields.get("rate", 0.0)
         if now_s < self.quiet_until_s:
             return
-        text = kind.describe(done, of, rate, fields.get("left_s"))
+        text = kind.describe(done, total, rate, fields.get("left_s"))
         if self.errors is None or not self.errors.is_terminal:
             is_due = text != self.last_plain and now_s - self.last_plain_s >= PLAIN_PROGRESS_S
             if self.shown != event or is_due:
-                self.last_plain_s, self.last_plain, self.shown = now_s, text, event
+                self.last_plain_s = now_s
+                self.last_plain = text
+                self.shown = event
                 self._print(text)
             return
         if self.shown != event:
             self.shown = event
             self.bar.remove()
-        self.bar.show(text, done, of)
+        self.bar.show(text, done, total)

@@ -74,7 +74,7 @@ def bootstrap_cluster(
     try:
         cluster_id = bytes.fromhex(cluster)
     except ValueError:
-        cluster_id = b""
+        cluster_id = b""  # The checks below refuse this, with the fitting advice.
     existing = load_identity(directory) if (directory / IDENTITY_NAME).exists() else None
     if existing is not None and existing.origin and existing.cluster_id != cluster_id:
         raise OperatorError(
@@ -85,8 +85,15 @@ def bootstrap_cluster(
     if replica is None and existing is None:
         _require_initial_member(config.peer_address, initial_members)
     if replica is None:
-        matching = (id for id, address in initial_members.items() if address == config.peer_address)
-        replica = next(matching, 1) if existing is None else existing.replica_id
+        if existing is not None:
+            replica = existing.replica_id
+        else:
+            # Take the id of the member with this replica's address. If there is none, the check of
+            # the options below fails.
+            matching = (
+                id for id, address in initial_members.items() if address == config.peer_address
+            )
+            replica = next(matching, 1)
     if existing is not None and (existing.cluster_id, existing.replica_id) != (cluster_id, replica):
         raise OperatorError(
             f"{directory} holds replica {existing.replica_id} of cluster "
@@ -101,14 +108,14 @@ def bootstrap_cluster(
             "HOST:PORT and one --member ID=HOST:PORT for each replica, this one among them with "
             "the same address."
         )
-    fresh = member_identity(
+    identity = member_identity(
         config.app, replica, cluster_id, initial_members, limits=attrs.asdict(Limits())
     )
     if existing is None:
         require_addresses(config, initial_members.values())
-        open_identity(directory, config.app, fresh)
+        open_identity(directory, config.app, identity)
     elif existing.founders != initial_members:
-        replace_identity(directory, fresh)
+        replace_identity(directory, identity)
 
 
 def _require_initial_member(peer_address: str, initial_members: dict[int, str]) -> None:
@@ -152,19 +159,19 @@ def join_cluster(
             f"That cluster runs {membership['app']}, not {config.app}: name its app, or another "
             "cluster."
         )
-    others = {member["id"]: member["address"] for member in membership["members"]}
-    if not all(others.values()):
+    peer_addresses = {member["id"]: member["address"] for member in membership["members"]}
+    if not all(peer_addresses.values()):
         raise OperatorError(
             "A member of that cluster does not listen for other replicas: restart it with "
             "--peer-address."
         )
-    require_addresses(config, others.values())  # Before the cluster relies on this replica.
+    require_addresses(config, peer_addresses.values())  # Before the cluster relies on this replica.
     require_usable(directory)
     # No member is named for replacement, or the named one is gone already. There may still be a
     # member at this replica's address that has to make way.
-    if replace not in others:
+    if replace not in peer_addresses:
         replace = _member_without_data(membership["members"], peer_address, rejoin)
-    if replace is not None and replace in others:
+    if replace is not None and replace in peer_addresses:
         # The removed member may be the leader, so collect every address at which to find the next.
         addresses = [
             leader,
@@ -179,7 +186,7 @@ def join_cluster(
         leader, membership = wait_settled(
             addresses, removal["index"], REMOVAL_TIMEOUT_S, credentials
         )
-        del others[replace]
+        del peer_addresses[replace]
     addition = change_members(
         leader,
         credentials=credentials,
@@ -191,12 +198,13 @@ def join_cluster(
         membership["app"],
         addition["id"],
         bytes.fromhex(membership["cluster"]),
-        others,
+        peer_addresses,
         limits=membership["limits"],
         hash_seed=membership["hash_seed"],
         joining=True,
     )
     if (directory / IDENTITY_NAME).exists():
+        # This directory was bootstrapped as an initial member, but has no entry and no vote.
         _remove_journal(directory)
         replace_identity(directory, identity)
     else:

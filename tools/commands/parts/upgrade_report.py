@@ -7,6 +7,13 @@ The check makes two comparisons, and the wording depends on both. `result.replay
 active build, run here, with what clients received, which reveals a change of Python or a library.
 `result.answers` and `result.state` compare the new code with the active build, both run here.
 history/comparing/upgrade_check.py describes the check and its terms.
+
+`result` is the `UpgradeCheck`, and `report` is the same as a dict. The functions that are shared
+with `leftfold dev` take the dict.
+
+Three kinds of the app's code change stored data in a release. An *upcaster* converts an actor to
+its new version. A *migration* runs once, at the switch to the new build. A *backfill* is a job that
+a migration starts, and that visits the actors afterwards.
 """
 
 from typing import Any
@@ -36,6 +43,8 @@ INVARIANT_SENTENCES = {
     "broken_before": "warning: Even before the release, the {} is broken{}",
     "unsettled": "warning: Perhaps because not everything was tried, the {} is broken{}",
 }
+"""The sentence for each outcome of an invariant that does not hold. The first blank takes the
+invariant's name, and the second the number of actors."""
 
 
 def print_check(result: UpgradeCheck) -> None:
@@ -102,7 +111,9 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
         return
     commands = "one command" if result.commands == 1 else f"the last {result.commands:,} commands"
     window = f"{commands} (entries {result.first} to {result.last})"
-    if not (result.replay.passes or result.answers or result.state.actors):
+    builds_differ = bool(result.answers or result.state.actors)
+    if not result.replay.passes and not builds_differ:
+        # "Those differences" are the ones that `_print_replay` has just listed.
         console.print(f"For {window}, the new code has those differences too, and no others.")
         return
     count = result.answers or "none"
@@ -121,7 +132,7 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
         console.print("It leaves every actor in the state to which the migrations convert it.")
     else:
         console.print("It leaves every actor in the same state.")
-    if result.answers or result.state.actors:
+    if builds_differ:
         console.print(
             "This compares two replays, by the active build and by the new code. For a command "
             'from before the active build, "was" may not be what its client got.'
@@ -198,15 +209,17 @@ def _print_trial(console: Console, report: dict[str, Any]) -> None:
     if failure := report["trial_failure"]:
         console.print(f"error: Its backfills and invariants could not be tried. {failure}")
     backfills = [Backfill(**fields) for fields in report["backfills"]]
-    for each in backfills:
-        start = f"The backfill {each.command} of {each.migration}"
-        visited = counted(each.done + each.missed, "actor")
-        if not each.failures:
+    for backfill in backfills:
+        start = f"The backfill {backfill.command} of {backfill.migration}"
+        visited = counted(backfill.done + backfill.missed, "actor")
+        if not backfill.failures:
             console.print(f"{start} visits {visited}.")
             continue
-        where = f"for {each.missed:,} of {visited}" if each.missed else "in its final method"
+        where = (
+            f"for {backfill.missed:,} of {visited}" if backfill.missed else "in its final method"
+        )
         console.print(f"error: {start} fails {where}:")
-        for failure in each.failures:
+        for failure in backfill.failures:
             console.print(f"  {one_line(failure)}")
     if backfills:
         count = report["backfilled"]["different_actors"]
@@ -217,17 +230,17 @@ def _print_trial(console: Console, report: dict[str, Any]) -> None:
 
 
 def _print_invariants(console: Console, results: list[InvariantResult]) -> None:
-    for each in results:
-        if sentence := INVARIANT_SENTENCES.get(each.outcome):
-            name = f"{'new ' * each.is_new}invariant {each.name}"
-            actors = f" for {counted(each.actors, 'actor')}" if each.actors else ""
-            console.print(sentence.format(name, actors) + (":" if each.examples else "."))
-            for example in each.examples:
+    for invariant in results:
+        if sentence := INVARIANT_SENTENCES.get(invariant.outcome):
+            new = "new " if invariant.is_new else ""
+            name = f"{new}invariant {invariant.name}"
+            actors = f" for {counted(invariant.actors, 'actor')}" if invariant.actors else ""
+            console.print(sentence.format(name, actors) + (":" if invariant.examples else "."))
+            for example in invariant.examples:
                 console.print(f"  {example}")
-    if holding := sum(each.outcome == "holds" for each in results):
-        console.print(
-            f"{counted(holding, 'invariant')} hold{'s' * (holding == 1)} after the release."
-        )
+    if holding := sum(invariant.outcome == "holds" for invariant in results):
+        verb_ending = "s" if holding == 1 else ""
+        console.print(f"{counted(holding, 'invariant')} hold{verb_ending} after the release.")
 
 
 def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) -> None:
@@ -240,7 +253,8 @@ def _print_changes(console: Console, changes: dict[str, Any], a: str, b: str) ->
         for row in rows:
             console.print(f"  {row['actor']} {row['field']}: {counted(row['actors'], 'actor')}")
         console.print("For example:")
-        changes = {"differences": [each for row in rows for each in row["examples"]], "left_out": 0}
+        examples = [example for row in rows for example in row["examples"]]
+        changes = {"differences": examples, "left_out": 0}
     print_fields(console, changes, a, b)
 
 
@@ -248,10 +262,11 @@ def print_different_actors(console: Console, report: dict[str, Any]) -> None:
     """Print the actors that the new code would have left in another state."""
     actors = counted(report["state"]["different_actors"], "actor")
     if report["upcast"]["different_actors"] or report["migrated"]["different_actors"]:
-        # The first column is not what is stored today.
-        others = "upcasters" if report["upcast"]["different_actors"] else "migrations"
+        # The release converts the stored state, so the new code's replay is compared with the
+        # converted state, and not with what is stored today.
+        converters = "upcasters" if report["upcast"]["different_actors"] else "migrations"
         console.print(
-            f"It leaves {actors} in a different state from the one that the {others} produce:"
+            f"It leaves {actors} in a different state from the one that the {converters} produce:"
         )
         _print_changes(console, report["state"], "after the upgrade", "had the new code run")
     else:

@@ -2,6 +2,9 @@
 
 It succeeds only once the leader has that build active. It outlasts restarts and elections, and ends
 early if the cluster has refused the build or rolled it back.
+
+A *build* is one version of the app. A replica *offers* the build that it was started with, and the
+cluster makes a build *active* once all voters offer it and have prepared for it.
 """
 
 import re
@@ -43,8 +46,8 @@ def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
     with waiting(f"waiting for build {build}"):
         while True:
             try:
-                # A replica that is still starting has not recorded its address yet.
-                # The warning would name that address at each attempt.
+                # A replica that is still starting has not recorded its address yet, and `addresses`
+                # warns about that. Hide the warning, which would be repeated at each attempt.
                 with redirect_stderr(StringIO()):
                     addresses = cluster.addresses()
                 _, members = find_leader(addresses)
@@ -57,7 +60,7 @@ def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
             else:
                 obstacle, is_final = obstacle_to(build, members)
                 if is_final or time.monotonic() >= deadline:
-                    return obstacle and f"Build {build} is not active: {obstacle}."
+                    return f"Build {build} is not active: {obstacle}." if obstacle else ""
                 if obstacle == NOT_OFFERED and not has_named_offers:
                     print(_not_offered_notice(build, members, timeout_s), file=sys.stderr)
                     has_named_offers = True
@@ -85,19 +88,20 @@ def obstacle_to(build: Build, members: dict[str, Any]) -> tuple[str, bool]:
     if build.data and members.get("withdrawn_build") == build.data:
         remedy = "`leftfold upgrade --now` tries them again"
         return f"its data files were refused or rolled back, and {remedy}", True
+    # A build is its code and its data files, and `build.data` names the latter, if they are known.
     if members["build"] == name:
         if build.data and members.get("build_data", "") not in ("", build.data):
             return "its code is, but with other data files", False
         return "", True
-    voters = [each for each in members["members"] if each["kind"] in ("voter", "leaving")]
-    others = [str(each["id"]) for each in voters if each["offers"] != name]
+    voters = [member for member in members["members"] if member["kind"] in ("voter", "leaving")]
+    not_offering = [str(voter["id"]) for voter in voters if voter["offers"] != name]
     is_refused = members.get("refused_build") == name or members.get("preparation_failure")
-    if is_refused and not others:
+    if is_refused and not not_offering:
         return "the cluster has refused it", True
     if members.get("withdrawn_build") == name:
         return "it was refused or rolled back, and `leftfold upgrade --now` tries it again", True
-    if len(others) == len(voters):
+    if len(not_offering) == len(voters):
         return NOT_OFFERED, False
-    if others:
-        return f"it is not offered by replica {' or '.join(others)}", False
+    if not_offering:
+        return f"it is not offered by replica {' or '.join(not_offering)}", False
     return "the replicas have not finished preparing for it", False
