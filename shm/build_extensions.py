@@ -37,6 +37,7 @@ if "-fsanitize" not in os.environ.get("CFLAGS", ""):
     FLAGS.append("-O3")
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 PORTABLE = "leftfold.actors._native"
+"""The only extension that is also built for macOS and Windows, where no replica runs."""
 FOR_MAINTAINERS = (
     "runtime/builds/first_release/rebuild.py",
     "shm/build_extensions.py",
@@ -45,6 +46,7 @@ FOR_MAINTAINERS = (
     "tools/deployment/wheels.py",
     "tools/reference.py",
 )
+"""The modules that a wheel leaves out."""
 BENCHMARKS = Path("tools/benchmarks")
 FOR_BENCH = {
     ".": "accounts bank clients cluster replica ring",
@@ -57,6 +59,7 @@ FOR_BENCH = {
 }
 """The benchmark files that `leftfold bench` needs, by folder and without their suffixes."""
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n"
+"""A C source that can be preprocessed only if the compiler and the headers are installed."""
 
 
 def unsupported() -> str:
@@ -123,8 +126,11 @@ class build_py(setuptools_build_py.build_py):
         return [file for file in files if is_shipped(Path(file))]
 
     def run(self) -> None:
-        """Build the modules, and write stubs for the module names that have no file (see
-        actors/examples/__init__.py)."""
+        """Build the modules, and write stubs for the module names that have no file.
+
+        At run time, `leftfold.actors.ledger` imports actors/examples/ledger.py (see that folder's
+        __init__.py). Type checkers cannot know that, so each such alias gets a stub.
+        """
         super().run()
         if self.editable_mode:
             return
@@ -156,7 +162,8 @@ class build_ext(setuptools_build_ext.build_ext):
         super().finalize_options()
 
     def is_for(self, system: str) -> bool:
-        """Return whether the name of the target platform begins with this."""
+        """Return whether the name of the target platform begins with `system`. The platforms
+        `manylinux` and `musllinux` count as `linux`."""
         _, named = self.distribution.get_option_dict("bdist_wheel").get("plat_name", ("", ""))
         return re.sub("^(many|musl)", "", named or self.plat_name).startswith(system)
 
@@ -218,7 +225,8 @@ def asks_for_debug_information() -> bool:
 
 
 def files_of(folder: Path, pattern: str, roots: Collection[Path]) -> list[Path]:
-    """Return the files in a folder, at any depth, except those in another of `roots`."""
+    """Return the matching files in `folder`, at any depth. `folder` is one of `roots`, which may be
+    nested in each other. A file belongs only to the nearest root above it."""
     return sorted(
         file
         for file in folder.rglob(pattern)

@@ -180,7 +180,7 @@ class Histogram:
 
     @property
     def sum(self) -> int:
-        """The sum of all values, without the cost of a copy."""
+        """The sum of all values, without the cost of a copy. It is the histogram's second word."""
         return _read_words(self.words + 1, 1)[0]
 
     def snapshot(self) -> HistogramSnapshot:
@@ -201,7 +201,7 @@ class Counters:
         """Write the file for all roles, with zeros. It replaces an older one atomically."""
         layout, words = _lay_out(schema)
         text = json.dumps(layout).encode()
-        first_byte = -(-(16 + len(text)) // PAGE_BYTES) * PAGE_BYTES
+        first_byte = _round_up(16 + len(text), PAGE_BYTES)
         temporary = Path(f"{path}.new")
         with temporary.open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, first_byte + 8 * words)
@@ -234,6 +234,8 @@ class Counters:
 
     @classmethod
     def _over(cls, memory: memoryview, offsets: dict[str, Any]) -> Self:
+        """Create one role's metrics on top of `memory`. `offsets` is that role's part of the
+        layout."""
         view = memory.cast("Q")
         pinned, address, _ = pin(view)
         start = ffi.cast("uint64_t *", address)
@@ -281,31 +283,37 @@ class Counters:
         self.close()
 
 
-def _lay_out(schema: Mapping[str, Schema]) -> tuple[dict[str, Any], int]:
-    """Assign each metric its words. Return the layout, and the number of words in whole pages.
+def _round_up(number: int, multiple: int) -> int:
+    return -(-number // multiple) * multiple
 
-    Here and elsewhere in this file, `-(-n // size) * size` rounds `n` up to a multiple of `size`.
-    """
+
+def _lay_out(schema: Mapping[str, Schema]) -> tuple[dict[str, Any], int]:
+    """Assign each metric its words. Return the layout, and the number of words in whole pages."""
     roles: dict[str, Any] = {}
-    words = 0
+    next_word = 0
     for role, declared in schema.items():
-        words = -(-words // PAGE_WORDS) * PAGE_WORDS
+        # Each role begins a new page, since mapped_file.c may write a page back as a whole.
+        next_word = _round_up(next_word, PAGE_WORDS)
         offsets: dict[str, Any] = {"counters": {}, "histograms": {}, "words": {}}
         for name in declared.counters:
-            offsets["counters"][name], words = words, words + 1
+            offsets["counters"][name] = next_word
+            next_word += 1
         for name, count in declared.words.items():
-            offsets["words"][name], words = [words, count], words + count
+            offsets["words"][name] = [next_word, count]
+            next_word += count
         for name in declared.histograms:
-            offsets["histograms"][name], words = words, words + HISTOGRAM_WORDS
+            offsets["histograms"][name] = next_word
+            next_word += HISTOGRAM_WORDS
         roles[role] = offsets
+    size_words = _round_up(next_word, PAGE_WORDS)
     layout = {
         "roles": roles,
-        "size_words": -(-words // PAGE_WORDS) * PAGE_WORDS,
+        "size_words": size_words,
         "histogram_bits": lib.HISTOGRAM_BITS,
         "histogram_header_words": lib.HISTOGRAM_HEADER_WORDS,
         "histogram_buckets": lib.HISTOGRAM_BUCKETS,
     }
-    return layout, -(-words // PAGE_WORDS) * PAGE_WORDS
+    return layout, size_words
 
 
 def _map(path: Path | str, descriptor: int, access: int) -> mmap.mmap:
@@ -329,10 +337,11 @@ def _reading(path: Path | str) -> Generator[tuple[dict[str, Any], CData]]:
 
 
 def _read_layout(path: Path | str, mapping: mmap.mmap) -> tuple[dict[str, Any], int]:
+    """Return the file's decoded JSON, and the offset in bytes of its first word."""
     if mapping[:8] != MAGIC:
         raise LayoutMismatch(f"{path} is not a counters file")
     size = int.from_bytes(mapping[8:16], "little")
-    first_byte = -(-(16 + size) // PAGE_BYTES) * PAGE_BYTES
+    first_byte = _round_up(16 + size, PAGE_BYTES)
     try:
         layout: dict[str, Any] = json.loads(mapping[16 : 16 + size])
     except ValueError:

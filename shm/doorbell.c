@@ -1,4 +1,13 @@
-/* doorbell: the waker's side. doorbell.h describes the handshake. */
+/* doorbell: how one process wakes another that sleeps until there is work for it.
+ *
+ * The *sleeper* sets a flag in shared memory before it blocks (waiting.c). A *waker* that has
+ * written to one of the sleeper's queues (ring.c) *rings* the doorbell: if it finds the flag set, it
+ * clears the flag and *posts*, that is, makes the system call that wakes the sleeper. So no system
+ * call is made while the sleeper is awake. doorbell.h describes the handshake and each function.
+ *
+ * The file begins with a few system calls that Python needs and lacks: for the clock, the lifetime
+ * of processes, scheduling and memory files. The doorbell follows, from doorbell_open() on.
+ */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
 #endif
@@ -98,8 +107,10 @@ static void post(struct doorbell *bell) {
 
 void doorbell_ring(struct doorbell *bell) {
     if (bell->closed) return;
-    /* Seq_cst: the waker has published its position by a seq_cst store before this load; the pair
-     * matches the sleeper's store in set_flag() and its loads in ring_ready(). */
+    /* Seq_cst: the caller has just stored its new position in a queue, and this loads the flag. The
+     * sleeper does the opposite: it stores the flag (set_flag() in waiting.c), and then loads the
+     * position (ring_ready() in ring.c). With all four seq_cst, at least one side sees the other's
+     * store, so the sleeper cannot block while the waker skips the post. */
     if (!atomic_load_explicit(bell->flag, memory_order_seq_cst)) return;
     CRASH_POINT("flag seen");
     /* The exchange picks the one waker that posts. Only its atomicity matters; it is seq_cst like
@@ -112,8 +123,8 @@ void doorbell_ring(struct doorbell *bell) {
 
 int doorbell_armed(struct doorbell *bell) {
     if (bell->closed) return 0;
-    /* Seq_cst, like a waker's own load: after_timeout() reads the flag to learn whether a waker has
-     * taken it. */
+    /* Seq_cst, like a waker's own load: after_timeout() in waiting.c reads the flag to learn
+     * whether a waker has taken it. */
     return (int)atomic_load_explicit(bell->flag, memory_order_seq_cst);
 }
 

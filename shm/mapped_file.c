@@ -1,5 +1,10 @@
-/* mapped_file: keeps a process alive when the disk under a mapped file is full. mapped_file.h has
- * the approach.
+/* mapped_file: keeps a process alive when the disk under a mapped file is full.
+ *
+ * On a copy-on-write file system, a store to a mapped page may need new space on the disk. If there
+ * is none, the kernel sends SIGBUS. The handler here *detaches* that page: it maps private memory
+ * with the same content in its place, and the store is retried. A thread *returns* the page to the
+ * file once there is room. The files hold metrics, so it does little harm that their readers see
+ * stale values meanwhile. mapped_file.h has the guarantees.
  *
  * The SIGBUS handler runs where our own code stores into a counter, so it interrupts no function of
  * the C library, and may call any.
@@ -22,10 +27,12 @@
 #define FILES_MAX 8
 #define PAGES_MAX 1024
 
+/* A file that keep_mapped() protects, and the addresses at which it is mapped. */
 struct file {
     uint8_t *start, *end;
     int descriptor;
 };
+/* An entry in the table of detached pages. It is free unless `is_detached` is set. */
 struct page {
     atomic_int is_detached; /* whether private memory has replaced it */
     uint8_t *start;
@@ -35,7 +42,7 @@ struct page {
 static struct file files[FILES_MAX];
 static int files_count;
 static struct page pages[PAGES_MAX];
-static atomic_int returning; /* whether the thread runs */
+static atomic_int thread_runs; /* whether a thread is in return_pages() */
 static struct sigaction previous_action;
 
 /* Write a detached page to its file, and map it from there again. Returns 0 if that fails, as on a
@@ -50,29 +57,29 @@ static int return_page(struct page *page) {
 }
 
 /* The thread: try once a second to return each detached page, until none is left. */
-static void *return_pages(void *none) {
-    int left = 1;
-    while (left) {
+static void *return_pages(void *unused) {
+    int any_detached = 1;
+    while (any_detached) {
         sleep(1);
-        left = 0;
+        any_detached = 0;
         for (int i = 0; i < PAGES_MAX; i++) {
             if (!atomic_load(&pages[i].is_detached)) continue;
             if (return_page(&pages[i])) atomic_store(&pages[i].is_detached, 0);
-            else left = 1;
+            else any_detached = 1;
         }
-        if (left) continue;
+        if (any_detached) continue;
         /* Look once more after clearing the flag. A page that was detached just before found the
          * flag set, and so started no thread. */
-        atomic_store(&returning, 0);
-        for (int i = 0; i < PAGES_MAX; i++) left |= atomic_load(&pages[i].is_detached);
-        if (left && atomic_exchange(&returning, 1)) break; /* another thread has begun */
+        atomic_store(&thread_runs, 0);
+        for (int i = 0; i < PAGES_MAX; i++) any_detached |= atomic_load(&pages[i].is_detached);
+        if (any_detached && atomic_exchange(&thread_runs, 1)) break; /* another thread has begun */
     }
-    return none;
+    return unused;
 }
 
 /* Detach a page: replace it with private memory of the same content, and start the thread if it is
  * not running. Returns 0 on failure. */
-static int replace(uint8_t *start, const struct file *file) {
+static int detach_page(uint8_t *start, const struct file *file) {
     uint8_t content[PAGE] = {0};
     struct page *page = pages;
     while (page < pages + PAGES_MAX && atomic_load(&page->is_detached)) page++;
@@ -86,11 +93,11 @@ static int replace(uint8_t *start, const struct file *file) {
     page->file = file;
     atomic_store(&page->is_detached, 1);
     pthread_t thread;
-    if (!atomic_exchange(&returning, 1)) {
+    if (!atomic_exchange(&thread_runs, 1)) {
         sigset_t all, previous;
         sigfillset(&all);
         pthread_sigmask(SIG_SETMASK, &all, &previous); /* Leave signals to the main thread. */
-        if (pthread_create(&thread, NULL, return_pages, NULL)) atomic_store(&returning, 0);
+        if (pthread_create(&thread, NULL, return_pages, NULL)) atomic_store(&thread_runs, 0);
         else pthread_detach(thread);
         pthread_sigmask(SIG_SETMASK, &previous, NULL);
     }
@@ -99,15 +106,20 @@ static int replace(uint8_t *start, const struct file *file) {
 
 static void on_bus_error(int number, siginfo_t *info, void *context) {
     (void)context;
-    uint8_t *at = info->si_addr;
-    int error = errno;
-    for (int i = 0; i < files_count; i++)
-        if (at >= files[i].start && at < files[i].end &&
-            replace(files[i].start + (at - files[i].start) / PAGE * PAGE, &files[i])) {
-            errno = error;
+    uint8_t *address = info->si_addr;
+    int saved_errno = errno;
+    for (int i = 0; i < files_count; i++) {
+        const struct file *file = &files[i];
+        if (address < file->start || address >= file->end) continue;
+        uint8_t *page_start = file->start + (address - file->start) / PAGE * PAGE;
+        if (detach_page(page_start, file)) {
+            errno = saved_errno;
             return;
         }
-    /* The instruction is retried, and faults as usual. A signal sent by a process is re-raised. */
+    }
+    /* This fault cannot be handled here, so restore the previous action. The faulting instruction
+     * is then retried, and faults again. A signal that a process has sent (si_code <= 0) has no such
+     * instruction, and must be raised again. */
     sigaction(number, &previous_action, NULL);
     if (info->si_code <= 0) raise(number);
 }

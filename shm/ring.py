@@ -1,12 +1,14 @@
 """Python's interface to the two ends of a ring. ring.h describes the queue and its guarantees.
 
+A *ring* is a queue in shared memory with one Producer and one Consumer, its two *ends*. A *slot* is
+one message. A *run* is one or more slots, each padded with zero bytes to a multiple of 8: see
+padded(). The producer either copies a run in with write(), or *claims* space, builds the run there
+and *commits* it. The consumer *peeks* at the slots where they are, and then *releases* them.
+
 A ring may be in any writable buffer: a Segment, a slice of one, or a bytearray. Only one thread may
 use an end; a second one at the same time gets RingBusy. No method blocks. If the ring is too full,
-the producer's methods return False or 0, and a Waiter that watches the producer then wakes once,
-when there is room for that run. If the ring is empty, peek() returns an empty view.
-
-A *slot* is one message. A *run* is one or more slots, each padded with zero bytes to a multiple of
-8: see padded().
+the producer's methods return False or 0, and a Waiter (waiting.py) that watches the producer then
+wakes once, when there is room for that run. If the ring is empty, peek() returns an empty view.
 """
 
 from __future__ import annotations
@@ -78,8 +80,10 @@ class _End:
     capacity: int = field(init=False)
     handle: CData = field(init=False, repr=False)  # struct ring_end *, for C code in other modules
     _pinned: CData = field(init=False, repr=False)
+    """A reference that keeps `memory` at its address while C uses it."""
     _data: memoryview = field(init=False, repr=False)
     _address: int = field(init=False, repr=False)
+    """The address of `_data`, the part of the memory that follows the ring's header."""
     _trail: CData | None = field(init=False, default=None, repr=False)
     _recorded: object = field(init=False, default=None, repr=False)
     """The histograms that C fills. This reference keeps their memory mapped."""
@@ -174,14 +178,14 @@ class Producer(_End):
     def claim(self, size: int) -> int:
         """Reserve `size` contiguous bytes for a run. Return their address, or 0 if there are
         none."""
-        return self._take(lib.ring_claim(self.handle, size))
+        return self._note_claim(lib.ring_claim(self.handle, size))
 
     def claim_upto(self, minimum: int, maximum: int) -> tuple[int, int]:
         """Reserve as many bytes as are free, from `minimum` to `maximum`.
 
         Return their address and number, or (0, 0) if fewer than `minimum` are free.
         """
-        address = self._take(lib.ring_claim_upto(self.handle, minimum, maximum))
+        address = self._note_claim(lib.ring_claim_upto(self.handle, minimum, maximum))
         return address, self.claimed if address else 0
 
     def has_room(self, size: int) -> bool:
@@ -191,7 +195,8 @@ class Producer(_End):
         self.commit(0)
         return True
 
-    def _take(self, address: int) -> int:
+    def _note_claim(self, address: int) -> int:
+        """Remember and return the result of a claim, or raise if it is an error code."""
         if 0 < address < ERRORS_END:
             _fail(address)
         self._claimed = address
@@ -218,15 +223,18 @@ class Producer(_End):
 class Consumer(_End):
     """The end that reads."""
 
-    _run: int = field(init=False, default=0, repr=False)  # as ring_peek returned it
+    _last_peek: int = field(init=False, default=0, repr=False)
+    """The last result of ring_peek: an offset in the upper 32 bits, and a length in the lower."""
 
     def record(
         self, metrics: Mapping[str, Histogram], trail: memoryview | None = None, number_of: int = 0
     ) -> None:
         """Start to record this consumer's metrics in the given histograms.
 
-        The keys of `metrics` are fields of `struct ring_metrics`. That struct also holds `trail`,
-        an array of words, and `number_of`, the address of a C function.
+        The keys of `metrics` are fields of `struct ring_metrics` in ring.h. `trail` is a circular
+        buffer with four words in a row: a number, and when the bytes with that number were
+        published, peeked and released. `number_of` is the address of the C function that reads the
+        number from those bytes.
         """
         assert metrics.keys() <= set(CONSUMER_FIGURES)
         self._record(metrics, trail, number_of)
@@ -245,14 +253,14 @@ class Consumer(_End):
             if maximum is None
             else lib.ring_peek_upto(self.handle, maximum)
         )
-        self._run = run
+        self._last_peek = run
         if not run:
             return EMPTY
         # `run` has the offset in its upper 32 bits, and the length in the lower. A length of all
         # ones means that the upper bits are an error code.
         length = run & LENGTH_MASK
         if length == LENGTH_MASK:
-            self._run = 0
+            self._last_peek = 0
             _fail(run >> 32)
         offset = run >> 32
         return self._data[offset : offset + length]
@@ -264,12 +272,12 @@ class Consumer(_End):
     @property
     def address(self) -> int:
         """The address of the first slot of the last peek, for C code in other modules."""
-        return self._address + (self._run >> 32)
+        return self._address + (self._last_peek >> 32)
 
     @property
     def length(self) -> int:
         """The number of bytes of the last peek."""
-        return self._run & LENGTH_MASK
+        return self._last_peek & LENGTH_MASK
 
     def want(self, size: int) -> None:
         """Set a low-water mark: be ready, and be woken, only when this many bytes can be read.
@@ -299,6 +307,6 @@ class Inputs:
         self._ends = ffi.new("struct ring_end *[]", [end.handle for end in self.consumers])
 
     def ready(self) -> int:
-        """Return a bit mask: bit i is set if consumers[i] has as many bytes as its mark asks
-        for."""
+        """Return a bit mask: bit i is set if consumers[i] has bytes to read, as many as it
+        has asked for with `want`."""
         return lib.ring_ready_of(self._ends, self._count)

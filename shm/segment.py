@@ -107,17 +107,18 @@ class Segment:
         mapping = mmap.mmap(descriptor, file_size)
         view = memoryview(mapping)
         with view[:HEADER_BYTES].cast("Q") as header:
-            fields = header[:5].tolist()
-        expected = (MAGIC, layout(), file_size - HEADER_BYTES)
-        if fields[4] == READY and tuple(fields[:3]) == expected and generation in (None, fields[3]):
-            return cls(name, fields[2], fields[3], view[HEADER_BYTES:], mapping)
+            magic, stored_layout, size, stored_generation, ready = header[:5].tolist()
+        is_finished = ready == READY
+        has_our_layout = (magic, stored_layout, size) == (MAGIC, layout(), file_size - HEADER_BYTES)
+        if is_finished and has_our_layout and generation in (None, stored_generation):
+            return cls(name, size, stored_generation, view[HEADER_BYTES:], mapping)
         view.release()
         mapping.close()
-        if fields[4] != READY:
+        if not is_finished:
             raise SegmentMissing(f"shared memory {name} was never finished")
-        if tuple(fields[:3]) != expected:
+        if not has_our_layout:
             raise LayoutMismatch(f"shared memory {name} was laid out by another build of leftfold")
-        raise LayoutMismatch(f"{name} belongs to generation {fields[3]}, not {generation}")
+        raise LayoutMismatch(f"{name} belongs to generation {stored_generation}, not {generation}")
 
     @property
     def is_memory_file(self) -> bool:

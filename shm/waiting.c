@@ -1,5 +1,12 @@
-/* waiting: a process sleeps until one of its rings has data or free space. waiting.h has the guarantees, and doorbell.h
- * the handshake with the process that wakes it.
+/* waiting: a process sleeps until one of its rings has data or free space. waiting.h has the guarantees.
+ *
+ * A *ring* is a queue in shared memory, and a *ring end* is this process's handle of one (ring.h). The process sleeps
+ * on its *doorbell*: it sets a flag in shared memory, checks its ring ends once more, and blocks on a futex or an
+ * eventfd. A *waker*, the process at the other end of a ring, clears that flag and *posts*: it makes the system call
+ * that ends the sleep. doorbell.h explains why no wakeup is lost.
+ *
+ * There are two ways to wait. doorbell_wait() does everything, and blocks in sleep_until(). A process that has its own
+ * event loop calls doorbell_arm() before it blocks there, and doorbell_disarm() afterwards.
  *
  * Timeouts use CLOCK_MONOTONIC, since an operator may set the wall clock.
  */
@@ -25,8 +32,9 @@
  * post. */
 #define GRACE_NS 10000000LL
 #define LOOKS_PER_YIELD 16
-/* A yield to another process of the replica takes less than this. A CPU-bound program may keep the core until the next
- * tick of the scheduler. */
+/* A yield to another process of the replica takes less than CROWDED_NS. A longer yield shows that the core is
+ * *crowded*: a CPU-bound program has kept it, maybe until the next tick of the scheduler. Spinning would then delay
+ * this process, so it does not spin for the next CROWDED_FOR_NS. */
 #define CROWDED_NS 1000000LL
 #define CROWDED_FOR_NS 50000000LL
 
@@ -38,7 +46,7 @@ void doorbell_record(struct doorbell *bell, uint64_t *words, uint64_t *parked_ns
 }
 
 /* Copy the counts to the metrics, if these are recorded. */
-static void publish(struct doorbell *bell) {
+static void publish_counts(struct doorbell *bell) {
     if (!bell->waiting.words) return;
     struct doorbell_counts counts;
     uint64_t copies[DOORBELL_COUNTS];
@@ -47,6 +55,7 @@ static void publish(struct doorbell *bell) {
     for (uint32_t i = 0; i < DOORBELL_COUNTS; i++) counter_set(bell->waiting.words + i, copies[i]);
 }
 
+/* Count a *park*, a sleep in the kernel, and record how long the process was awake before it. */
 static void record_sleep(struct doorbell *bell) {
     bell->waiting.counts.parks++;
     if (!bell->waiting.parked_ns) return;
@@ -80,18 +89,19 @@ static int any_ready(struct doorbell *bell) {
     return ready;
 }
 
-/* Return DOORBELL_READY, and mark each producer that waited for space as informed. */
-static int serve(struct doorbell *bell) {
+/* Return DOORBELL_READY. A producer that has waited for space is reported only once, so each that is ready now stops
+ * waiting. */
+static int report_ready(struct doorbell *bell) {
     for (uint32_t i = 0; i < bell->waiting.count; i++)
         if (ring_ready(bell->waiting.ends[i])) ring_served(bell->waiting.ends[i]);
     return DOORBELL_READY;
 }
 
 /* Read an eventfd that is readable. No other process reads it, so this does not block. */
-static void take_tokens(struct doorbell *bell) {
-    uint64_t tokens;
+static void read_posts(struct doorbell *bell) {
+    uint64_t posts;
     /* The read can only fail by EINTR. The eventfd then stays readable, and is read next time. */
-    if (read(bell->event_fd, &tokens, sizeof tokens) < 0) return;
+    if (read(bell->event_fd, &posts, sizeof posts) < 0) return;
 }
 
 /* Remove the posts that are left in the eventfd, so that they do not end the next sleep. */
@@ -99,7 +109,7 @@ static void drain(struct doorbell *bell) {
     if (bell->event_fd < 0) return;
     struct pollfd waiting = {.fd = bell->event_fd, .events = POLLIN};
     /* Poll first, because the descriptor may be in blocking mode. */
-    if (poll(&waiting, 1, 0) == 1) take_tokens(bell);
+    if (poll(&waiting, 1, 0) == 1) read_posts(bell);
 }
 
 static void set_flag(struct doorbell *bell) {
@@ -167,7 +177,7 @@ static int after_timeout(struct doorbell *bell) {
         doorbell_armed(bell))
         bell->waiting.counts.timeout_rescues++;
     clear_flag(bell);
-    return serve(bell);
+    return report_ready(bell);
 }
 
 /* The sleeper's side of the handshake in doorbell.h: set the flag, check the rings, and only then block. */
@@ -177,7 +187,7 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
         set_flag(bell);
         if (any_ready(bell)) {
             clear_flag(bell);
-            return serve(bell);
+            return report_ready(bell);
         }
         record_sleep(bell);
         int error = block_once(bell, deadline_ns);
@@ -194,7 +204,7 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
             errno = error;
             return DOORBELL_FAILED;
         }
-        if (any_ready(bell)) return serve(bell);
+        if (any_ready(bell)) return report_ready(bell);
         bell->waiting.counts.spurious++;
     }
 }
@@ -203,12 +213,11 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
 static int enter(struct doorbell *bell) {
     if (bell->generation != fork_generation) return DOORBELL_FORKED;
     if (bell->closed) return DOORBELL_CLOSED;
-    int none = 0;
+    int outside = 0;
     /* Acquire: pairs with the release in leave(). */
-    return atomic_compare_exchange_strong_explicit(&bell->waiting.inside, &none, 1,
-                                                   memory_order_acquire, memory_order_relaxed)
-               ? 0
-               : DOORBELL_BUSY;
+    int has_entered = atomic_compare_exchange_strong_explicit(&bell->waiting.inside, &outside, 1,
+                                                              memory_order_acquire, memory_order_relaxed);
+    return has_entered ? 0 : DOORBELL_BUSY;
 }
 
 static void leave(struct doorbell *bell) {
@@ -223,19 +232,23 @@ int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns) {
     if (answer) return answer;
     bell->waiting.counts.waits++;
     if (any_ready(bell)) {
-        answer = serve(bell);
+        answer = report_ready(bell);
     } else if (timeout_ns == 0 && spin_ns <= 0) {
         answer = DOORBELL_TIMED_OUT;
     } else {
         int64_t now_ns = monotonic_ns();
         int64_t deadline_ns = timeout_ns < 0 ? -1 : now_ns + timeout_ns;
         if (deadline_ns >= 0 && timeout_ns < spin_ns) spin_ns = timeout_ns;
-        int seen = spin_ns > 0 && !bell->waiting.is_idle && spin(bell, now_ns + spin_ns);
-        bell->waiting.counts.spun += seen;
-        answer = seen ? serve(bell) : sleep_until(bell, deadline_ns);
+        int should_spin = spin_ns > 0 && !bell->waiting.is_idle;
+        if (should_spin && spin(bell, now_ns + spin_ns)) {
+            bell->waiting.counts.spun++;
+            answer = report_ready(bell);
+        } else {
+            answer = sleep_until(bell, deadline_ns);
+        }
     }
     bell->waiting.is_idle = answer == DOORBELL_TIMED_OUT;
-    publish(bell);
+    publish_counts(bell);
     leave(bell);
     return answer;
 }
@@ -244,19 +257,19 @@ int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns) {
  * event loop between them. */
 int doorbell_arm(struct doorbell *bell) {
     if (bell->event_fd < 0) return DOORBELL_INVALID;
-    int answer = enter(bell);
-    if (answer) return answer;
+    int error = enter(bell);
+    if (error) return error;
     set_flag(bell);
-    answer = !any_ready(bell);
-    if (!answer) {
-        clear_flag(bell);
-        serve(bell);
-    } else {
+    int may_block = !any_ready(bell);
+    if (may_block) {
         bell->waiting.counts.waits++;
         record_sleep(bell);
+    } else {
+        clear_flag(bell);
+        report_ready(bell);
     }
     leave(bell);
-    return answer;
+    return may_block;
 }
 
 int doorbell_disarm(struct doorbell *bell, int rung) {
@@ -265,10 +278,10 @@ int doorbell_disarm(struct doorbell *bell, int rung) {
     if (error) return error;
     clear_flag(bell);
     /* A post after this leaves the eventfd readable, which causes one spurious wakeup. */
-    if (rung) take_tokens(bell);
-    serve(bell);
+    if (rung) read_posts(bell);
+    report_ready(bell);
     record_woken(bell);
-    publish(bell);
+    publish_counts(bell);
     leave(bell);
     return 0;
 }

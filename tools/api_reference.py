@@ -5,6 +5,8 @@ Signatures come from the source, where annotations read as they were written on 
 
 The page is a list of *blocks*, pieces of Markdown that are joined by blank lines. `api_page` walks
 the sections, `_name_blocks` describes one name, and `_member_blocks` the members of a class.
+Docstrings and signatures are read from syntax trees: `_definitions` finds the nodes of a function
+or class, `_members` the members of a class's node, and `_signature` formats a function.
 """
 
 import ast
@@ -112,7 +114,7 @@ def stub() -> str:
     lines = ["# Generated from names.py by `make docs`.", ""]
     names = sorted(names_of("leftfold"))
     for name in names:
-        source = next(each for each in SOURCE_MODULES if hasattr(import_module(each), name))
+        source = next(module for module in SOURCE_MODULES if hasattr(import_module(module), name))
         lines.append(f"from {source} import {name} as {name}")
     return "\n".join([*lines, "", "__version__: str", ""])
 
@@ -123,6 +125,7 @@ def public_members(cls: type) -> list[str]:
 
 
 def _section_blocks(module: str, names: list[str]) -> Iterator[str]:
+    """Yield the blocks for one section of the page, which lists these names of a module."""
     values = {name: getattr(import_module(module), name) for name in names}
     if "ClientError" in values:
         yield from _client_error_blocks(values)
@@ -144,7 +147,11 @@ def _root_values() -> list[Any]:
 
 
 def _fenced(example: re.Match[str]) -> str:
-    return f"```python\n{textwrap.dedent(example[1])}```\n" if example[1] else example[0]
+    """Return a match of EXAMPLE as a fenced code block."""
+    indented = example[1]
+    if not indented:  # The example is fenced already.
+        return example[0]
+    return f"```python\n{textwrap.dedent(indented)}```\n"
 
 
 def _name_blocks(name: str, value: Any) -> list[str]:
@@ -169,6 +176,7 @@ def _variable_blocks(name: str) -> list[str]:
 
 
 def _class_blocks(cls: type) -> Iterator[str]:
+    # The two clients share one listing of their members, from `_client_member_blocks`.
     members = {} if cls.__name__ in CLIENT_NAMES else _member_blocks(cls)
     if cls.__name__ in SHOWN_WITH_ARGUMENTS:
         yield _constructor(cls)
@@ -191,21 +199,27 @@ def _constructor(cls: type) -> str:
     itself, and the annotations from its fields in the source."""
     signature = inspect.signature(cls)
     fields = _members(_definitions(cls)[-1])
-    parameters = list[str]()
-    for each in signature.parameters.values():
-        if each.kind is each.KEYWORD_ONLY and not any(text[0] == "*" for text in parameters):
-            parameters.append("*")
-        text = fields[each.name][0] if each.name in fields else each.name
-        if each.kind is each.VAR_POSITIONAL:
-            text = str(each)
-        elif each.default is not each.empty:
-            text += " = ..." if each.default is attrs.NOTHING else f" = {each.default!r}"
-        parameters.append(text)
-    return f"`{cls.__name__}({', '.join(parameters)})`"
+    texts: list[str] = []
+    for parameter in signature.parameters.values():
+        has_star = any(text[0] == "*" for text in texts)
+        if parameter.kind is parameter.KEYWORD_ONLY and not has_star:
+            texts.append("*")
+        text = parameter.name
+        if parameter.name in fields:
+            text, _ = fields[parameter.name]
+        if parameter.kind is parameter.VAR_POSITIONAL:
+            text = str(parameter)
+        elif parameter.default is attrs.NOTHING:  # A factory makes the default.
+            text += " = ..."
+        elif parameter.default is not parameter.empty:
+            text += f" = {parameter.default!r}"
+        texts.append(text)
+    return f"`{cls.__name__}({', '.join(texts)})`"
 
 
 def _client_member_blocks() -> Iterator[str]:
-    """Yield one listing of the members of both clients."""
+    """Yield one listing of the members of both clients. If only one client has a member, a note
+    follows the member's signature, which is the first line of its block."""
     yield CLIENT_INTRODUCTION
     for_asyncio, blocking = _member_blocks(Client), _member_blocks(BlockingClient)
     for name, block in (blocking | for_asyncio).items():
@@ -230,11 +244,13 @@ def _client_error_blocks(errors: dict[str, Any]) -> Iterator[str]:
     yield "\n".join(rows)
     for name, cls in subclasses.items():
         for block in _member_blocks(cls).values():
+            # Put the class's name before the attribute's, since no heading gives it here.
             yield block.replace("**`", f"**`{name}.", 1)
 
 
 def _member_blocks(cls: type) -> dict[str, str]:
     """The description of each public member, by name."""
+    # The signature and the docstring of each member, public or not.
     members: dict[str, tuple[str, str]] = {}
     # Go from the bases to the class, so that an override replaces what it overrides.
     for base in (*reversed(cls.__mro__), *_own_metaclass(cls)):
@@ -243,7 +259,7 @@ def _member_blocks(cls: type) -> dict[str, str]:
         if base.__module__.startswith("leftfold") and not is_in_c and not is_listed_elsewhere:
             for definition in _definitions(base):
                 members |= _members(definition)
-    if cls.__name__ in CLIENT_NAMES:
+    if cls.__name__ in CLIENT_NAMES:  # A client's fields are its options, so show their defaults.
         for option in attrs.fields(cls):
             if option.kw_only and option.name in members:
                 signature, docstring = members[option.name]
@@ -269,14 +285,17 @@ def _own_metaclass(cls: type) -> list[type]:
 def _members(node: ast.AST) -> dict[str, tuple[str, str]]:
     """The signature and the docstring of each attribute and method of a class, by name."""
     members: dict[str, tuple[str, str]] = {}
-    for field, following in itertools.pairwise([*getattr(node, "body", ()), ast.Pass()]):
+    # An attribute's docstring is the statement that follows it. The `pass` follows the last one.
+    statements: list[ast.stmt] = [*getattr(node, "body", ()), ast.Pass()]
+    for field, following in itertools.pairwise(statements):
         if isinstance(field, ast.AnnAssign):
             name, annotation = ast.unparse(field.target), ast.unparse(field.annotation).strip("'")
             docstring = ast.get_docstring(ast.Module([following], [])) or ""
             members[name] = f"{name}: {annotation}", docstring
     methods = [*_methods(node)]
     for method in methods:
-        definitions = [each for each in methods if each.name == method.name]
+        # An overloaded method has several definitions. The last, its implementation, wins.
+        definitions = [other for other in methods if other.name == method.name]
         members[method.name] = _signature(definitions, is_method=True), _docstring(method)
         if method.name == "__init__":
             members |= _instance_attributes(method)
@@ -312,24 +331,28 @@ def _definitions(value: Any) -> list[Any]:
 
 
 def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
-    """The signature of the implementation. Where it says only `Any`, the first overload gives the
-    type."""
-    first, function = definitions[0], definitions[-1]
+    """Format a function's signature, given its overloads, if any, and then its implementation.
+
+    The signature is that of the implementation. Where that says only `Any`, the first overload
+    gives the type. Parameters that users do not pass are left out.
+    """
+    first_overload, function = definitions[0], definitions[-1]
     decorators = {*map(ast.unparse, function.decorator_list)}
-    returns = _type_text(function.returns, first.returns)
+    returns = _type_text(function.returns, first_overload.returns)
     if "property" in decorators:
         return f"{function.name}: {returns}"
-    overloaded = {each.arg: each.annotation for each in _arguments(first.args)}
-    arguments = copy.deepcopy(function.args)
+    overload_types = {node.arg: node.annotation for node in _arguments(first_overload.args)}
+    arguments = copy.deepcopy(function.args)  # The syntax tree is cached, and must not change.
     if is_method and "staticmethod" not in decorators:
-        del (arguments.posonlyargs or arguments.args)[0]
+        del (arguments.posonlyargs or arguments.args)[0]  # This is `self` or `cls`.
     if _is_decorator_with_options(definitions):
         del arguments.posonlyargs[0], arguments.defaults[0]
-    for at, each in reversed([*enumerate(arguments.kwonlyargs)]):
-        if each.arg in UNLISTED_ARGUMENTS:
-            del arguments.kwonlyargs[at], arguments.kw_defaults[at]
-    for each in _arguments(arguments):
-        each.annotation = ast.Name(_type_text(each.annotation, overloaded.get(each.arg)))
+    for index, argument in reversed([*enumerate(arguments.kwonlyargs)]):
+        if argument.arg in UNLISTED_ARGUMENTS:
+            del arguments.kwonlyargs[index], arguments.kw_defaults[index]
+    for argument in _arguments(arguments):
+        type_text = _type_text(argument.annotation, overload_types.get(argument.arg))
+        argument.annotation = ast.Name(type_text)  # `unparse` prints a name's text as it is.
     prefix = "await " if isinstance(function, ast.AsyncFunctionDef) else ""
     suffix = "" if returns in ("None", "Any") else f" -> {returns}"
     return f"{prefix}{function.name}({ast.unparse(arguments).replace('=', ' = ')}){suffix}"

@@ -40,7 +40,8 @@ def signing_keys(text: str, where: str = SECRET_VARIABLE) -> Keys:
             key = b""
         if not key and SECRET_PREFIX in text:
             raise OperatorError(f"{where}: write each secret as {SECRET_PREFIX} and base64.")
-        keys += [key] if key else []
+        if key:
+            keys.append(key)
     if text and SECRET_PREFIX not in text:
         keys.append(text.encode())
     return tuple(keys)
@@ -71,31 +72,40 @@ class Secrets:
         except OperatorError as error:
             self.warn(f"{error} The previous secrets stay in use.")
         scheme, host, port, path = _receiver(url)
-        while (keys := self._receivers.get((scheme, host, port, path))) is None and path:
+        keys = self._receivers.get((scheme, host, port, path))
+        while keys is None and path:
             path = path.rpartition("/")[0]
+            keys = self._receivers.get((scheme, host, port, path))
         if keys is None and self.path is not None and not self.default:
             raise LookupError(f"{self.path} has no secret for this URL at {url.host}")
         return keys or self.default
 
     def _load_if_changed(self) -> None:
-        if self.path is None or (stamp := file_stamp(self.path)) == self._stamp:
+        if self.path is None:
             return
-        self._stamp, receivers = stamp, dict[Receiver, Keys]()
+        stamp = file_stamp(self.path)
+        if stamp == self._stamp:
+            return
+        self._stamp = stamp  # Set first, so that a broken file is reported only once.
+        receivers: dict[Receiver, Keys] = {}
         try:
             lines = self.path.read_text(encoding="utf-8-sig", errors="replace").splitlines()
         except OSError as error:
             raise OperatorError(f"Cannot read {self.path}: {error.strerror}.") from None
         for number, line in enumerate(lines, 1):
-            if not (parts := f" {line}".partition(" #")[0].split()):
+            # A comment begins with a "#" at the start of the line, or after a space.
+            words = f" {line}".partition(" #")[0].split()
+            if not words:
                 continue
+            prefix, *secrets = words
             where = f"{self.path}, line {number}"
             try:
-                url = httpx.URL(parts[0])
+                url = httpx.URL(prefix)
             except httpx.InvalidURL:
-                url = httpx.URL()
-            if not url.host or url.query or len(parts) < 2:
+                url = httpx.URL()  # It has no host, and so is refused below.
+            if not url.host or url.query or not secrets:
                 raise OperatorError(f"{where}: write a URL without a query, and then its secrets.")
-            receivers[_receiver(url)] = signing_keys(" ".join(parts[1:]), where)
+            receivers[_receiver(url)] = signing_keys(" ".join(secrets), where)
         self._receivers = receivers
 
 

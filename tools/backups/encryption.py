@@ -67,7 +67,9 @@ def _name_of(key: str) -> str:
     if not key.startswith("ssh-"):
         return key.strip()
     kind, encoded, *_ = key.split()
-    return f"{kind} SHA256:{b64encode(sha256(b64decode(encoded)).digest()).decode().rstrip('=')}"
+    digest = sha256(b64decode(encoded)).digest()
+    fingerprint = b64encode(digest).decode().rstrip("=")
+    return f"{kind} SHA256:{fingerprint}"
 
 
 def encrypt(source: Path, recipients: Sequence[Any]) -> Path:
@@ -81,8 +83,10 @@ def encrypt(source: Path, recipients: Sequence[Any]) -> Path:
     # pyrage ignores an error in its last write, so check the file's size. The format is a header
     # whose last line begins with "--- ", a nonce, and the data with one tag for each piece.
     size = source.stat().st_size
-    payload_bytes = NONCE_BYTES + size + TAG_BYTES * max(1, -(-size // PIECE_BYTES))
+    pieces = max(1, -(-size // PIECE_BYTES))  # Rounded up. An empty file has one piece too.
+    payload_bytes = NONCE_BYTES + size + TAG_BYTES * pieces
     with target.open("rb") as encrypted:
+        # This stops after the header's last line, so `tell` then gives the header's length.
         has_header = any(line.startswith(b"--- ") for line in encrypted)
         if not has_header or encrypted.tell() + payload_bytes != target.stat().st_size:
             raise OSError(0, "the encrypted file is incomplete")
@@ -106,6 +110,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, name: str, key_files: Sequence[P
     try:
         pyrage.decrypt_io(source, target, identities)
     except (pyrage.DecryptError, OSError) as error:
+        # Only an error with an errno comes from the system. Any other is about the content.
         if isinstance(error, OSError) and error.errno:
             raise
         raise UnusableBackup(

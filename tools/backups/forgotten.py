@@ -49,6 +49,7 @@ class Summary:
     """What has happened after the restored entry, up to entry `last`."""
 
     after: int
+    """The index of the entry to which the cluster is restored."""
     last: int = 0
     last_time_ns: int | None = None
     """The time of the last entry that could be listed."""
@@ -99,6 +100,7 @@ class _Listing:
     _streams: dict[tuple[type, str], StreamMoved] = field(
         factory=dict[tuple[type, str], StreamMoved], init=False
     )
+    """All moves of each stream, merged into one line, by the line's class and the stream's name."""
 
     def take(self, line: WorkerLine) -> None:
         """Process the next line of forgotten_worker.py."""
@@ -111,7 +113,8 @@ class _Listing:
             case EffectEvent():
                 self._take_effect(line)
             case StreamMoved():
-                self._streams.setdefault((type(line), line.name), line).end = line.end
+                merged = self._streams.setdefault((type(line), line.name), line)
+                merged.end = line.end
             case Release():
                 summary.releases.append(msgspec.to_builtins(line))
                 self.write(encode_line(line))
@@ -125,7 +128,8 @@ class _Listing:
                 self.write(encode_line(line))
             case PostReceived():
                 summary.posts_received += 1
-                summary.posts_returned += line.outcome == "returned"
+                if line.outcome == "returned":
+                    summary.posts_returned += 1
                 self.write(encode_line(line))
 
     def finish(self, last: int) -> None:
@@ -155,22 +159,31 @@ class _Listing:
         first = self._unfinished.setdefault(key, event)
         if effect.outcome != "unknown":
             first.effect.outcome, first.effect.result = effect.outcome, effect.result
-            if first.stage == "change":  # The effect's end is of more interest than its lease.
+            # The list has no start of this effect, only a change such as a worker taking it. The
+            # time of its outcome is of more interest than that.
+            if first.stage == "change":
                 first.effect.position, first.effect.time_ns = effect.position, effect.time_ns
         if event.stage == "end":
             self._write_effect(self._unfinished.pop(key))
 
     def _write_effect(self, first: EffectEvent) -> None:
+        """Decide what the restored cluster will do with an effect, and write the effect's line.
+
+        An effect's key lets its receiver recognize a repetition. If the app has *named* the key, an
+        effect that is started again has the same key. Any other key may differ the second time.
+        """
         effect, period = first.effect, first.period
-        # Only an effect whose start is not in the list has a period. It was started either before
-        # the restored point, so that the restored cluster still has it, or later, in a gap.
+        # `period` is the effect's retry period, which the worker gives only if it has not seen the
+        # effect's start. Such an effect was started either before the restored point, so that the
+        # restored cluster still has it, or later, in a gap.
         if period is not None and period.started_ns <= self.restored_ns:
             effect.fate = "gives_up" if period.give_up_ns <= time.time_ns() else "runs_again"
         else:
             effect.fate = "same_key" if is_named_key(effect.effect_key) else "new_key"
         self.summary.effects[effect.fate] += 1
         was_stopped = effect.outcome in ("abandoned", "removed")
-        self.summary.effects_revived += was_stopped and effect.fate == "runs_again"
+        if was_stopped and effect.fate == "runs_again":
+            self.summary.effects_revived += 1
         self.write(encode_line(effect))
 
 
@@ -195,9 +208,10 @@ def _counts(summary: Summary) -> Iterator[str]:
     yield counted(summary.commands, "command")
     for release in summary.releases:
         migrations = ", ".join(release["migrations"])
+        which_ran = f", which ran {migrations}" if migrations else ""
         yield (
             f"the release of build {release['build']} at entry {release['index']}, of "
-            f"{time_text(release['time_ns'])}{migrations and f', which ran {migrations}'}"
+            f"{time_text(release['time_ns'])}{which_ran}"
         )
     for fate, count in summary.effects.items():
         if count:

@@ -38,6 +38,7 @@ class Followed:
     is_inherited: bool
     """Whether the effect was pending before the first entry."""
     has_changed: bool = False
+    """Whether a worker's attempt at this inherited effect has been reported, which happens once."""
 
 
 @define(eq=False)
@@ -47,6 +48,7 @@ class EffectTrail:
 
     machine: Machine
     _followed: dict[str, Followed] = field(factory=dict[str, Followed], init=False)
+    """The effects that have no result yet, by the effect's key."""
     _ignored: set[str] = field(factory=set[str], init=False)
     """The machine's other effects, such as results that wait for their actors."""
     _running: list[str] = field(factory=list[str], init=False)
@@ -87,7 +89,8 @@ class EffectTrail:
     def answered(self, effect: Effect) -> EffectEvent:
         """Report the end of an effect whose actor has received a result."""
         followed = self._followed.pop(effect.effect_key, None)
-        return EffectEvent(stage="end", effect=effect, period=followed and _period(followed))
+        period = None if followed is None else _period(followed)
+        return EffectEvent(stage="end", effect=effect, period=period)
 
     def removed(self, key: str, at: Moment) -> Iterator[EffectEvent]:
         """Report that the effect with this key is gone without a result, if it was being
@@ -99,7 +102,8 @@ class EffectTrail:
     def compare(self, touched: Iterable[str], at: Moment) -> Iterator[EffectEvent]:
         """Compare the followed effects with the machine's, after all else in an entry.
 
-        `touched` has the keys that the entry has named. This method finds any other changes.
+        `touched` has the keys of the effects that the entry's commands and requests have named.
+        Each of those is examined. Of the other effects, this finds only those that are gone.
         """
         running, self._running = self._running, []
         for key in (*touched, *running):
@@ -123,14 +127,16 @@ class EffectTrail:
         if followed is None:
             self._ignored.add(key)
             return
-        first, now = decode_effect(followed.timer.body), decode_effect(timers.by_id[id].body)
-        if now.phase is FINISHED:  # The result waits, because the effect's actor is quarantined.
+        first_seen = decode_effect(followed.timer.body)
+        current = decode_effect(timers.by_id[id].body)
+        if current.phase is FINISHED:
+            # The result waits, because the effect's actor is quarantined (out of service).
             self._ignored.add(key)
-            result = self._result_of(timers.by_id[id], now)
+            result = self._result_of(timers.by_id[id], current)
             yield _event("end", self._followed.pop(key), at, "completed", result)
-        elif now.give_up_ns < first.give_up_ns:
+        elif current.give_up_ns < first_seen.give_up_ns:  # Its retry period was cut short.
             yield _event("change", followed, at, "abandoned")
-        elif now.attempts and followed.is_inherited and not followed.has_changed:
+        elif current.attempts and followed.is_inherited and not followed.has_changed:
             followed.has_changed = True
             yield _event("change", followed, at)
 

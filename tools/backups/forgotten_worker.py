@@ -9,6 +9,10 @@ This module runs in a process of its own (history/worker.py), with the arguments
 LAST. It lists the entries after AFTER, up to LAST. The reason for a restore may be a command that
 crashes or never returns, so the lines are flushed after each entry. forgotten_lines.py defines
 them, and forgotten.py makes the list from them.
+
+`OutsideWork` works in two phases. While the state machine applies an entry, it calls `committing`
+and `result`, which only take notes. Afterwards, `lines` combines those notes with the entry's
+requests and outputs. What becomes of each effect is left to forgotten_effects.py.
 """
 
 import sys
@@ -62,13 +66,17 @@ from .forgotten_lines import (
     encode_line,
 )
 
-COMMANDS = (Via.CLIENT, Via.IDEMPOTENCY_KEY, Via.OPERATOR)
+FORGOTTEN_COMMANDS = (Via.CLIENT, Via.IDEMPOTENCY_KEY, Via.OPERATOR)
 """The kinds of step that count as forgotten commands, since nothing repeats them after a restore.
 """
 ARRIVALS = (Via.EFFECT, Via.POST, Via.RETURNED_POST)
+"""The kinds of step that bring something in from outside: an effect's result, another cluster's
+post, or a post of this cluster that has come back undelivered."""
 APPLIED = (Status.OK.name, Status.REPLY_TOO_LARGE.name)
+"""The statuses of a step whose changes were committed."""
 
 StreamName = tuple[type[Exported] | type[Imported], str]
+"""A stream's direction, given as the class of its line, and its name."""
 
 
 @define
@@ -111,16 +119,18 @@ class OutsideWork(Steps):
         """Record the effects that a step starts, cancels or deletes with their actor. They are
         decoded later, since decoding them now would run the app's code inside the machine.
         """
+        _, ordinal = position
+        # The machine stores an effect as a timer, whose message id is EFFECT.
         for output in outputs:
             if type(output) is SetTimer and output.effect is not None:
                 owner = output.actor_type, output.key
                 timer = Timer(output.id, output.deadline_ns, *owner, EFFECT, output.body)
-                self._commits[position[1]].started.append(timer)
+                self._commits[ordinal].started.append(timer)
                 self._touched.append(output.effect.key)
-            elif type(output) is Lifetime and not output.begins:
+            elif type(output) is Lifetime and not output.begins:  # An actor is deleted.
                 timers = self.machine.state.timers.of_actor(output.actor_type, output.key)
                 effects = (timer for timer in timers if timer.message_id == EFFECT)
-                self._commits[position[1]].deleted += effects
+                self._commits[ordinal].deleted += effects
             elif type(output) is CancelTimer and isinstance(output.id, str):
                 self._touched.append(output.id)
 
@@ -132,11 +142,12 @@ class OutsideWork(Steps):
         """
         Steps.result(self, position, actor_type, key, message, result)
         if isinstance(result, GaveUp):
-            self._abandoned[position[1]] = result.key
+            _, ordinal = position
+            self._abandoned[ordinal] = result.key
 
     def lines(self, entry: EntryHeader, body: memoryview, egress: bytes) -> Iterator[WorkerLine]:
-        """Yield the lines of the entry that the machine has just applied. `egress` has its
-        outputs.
+        """Yield the lines of the entry that the machine has just applied. `body` has the entry's
+        requests, and `egress` its replies and events. Both have one *slot* for each message.
 
         The lines come in this order: a release; for each step what has arrived, the effects that it
         has deleted or started, and the posts that it has sent; other changes to effects; the
@@ -144,11 +155,7 @@ class OutsideWork(Steps):
         """
         yield from self._release(entry)
         steps = {step.ordinal: step for step in self.of(entry, body, egress)}
-        posts: dict[int, list[Post]] = {}
-        for kind, tag, slot in slots_of(memoryview(egress)):
-            if tag == POST and kind == SlotType.EVENT:
-                post = decode_post(parse_event(bytes(slot)).body)
-                posts.setdefault(_ordinal_of(post), []).append(post)
+        posts = _posts_by_ordinal(egress)
         has_requests = entry.kind == EntryKind.COMMANDS
         slots = [slot for _, _, slot in slots_of(body)] if has_requests else []
         for ordinal in sorted(steps.keys() | self._commits.keys() | posts.keys()):
@@ -158,12 +165,14 @@ class OutsideWork(Steps):
             if step is not None and step.via in ARRIVALS and step.status != DUPLICATE:
                 yield from self._arrival(step, slots[ordinal] if slots else None, own_posts, at)
             elif step is not None and step.via == Via.INTERNAL and step.status == Status.OK.name:
+                # The step is one of leftfold's own requests, as from a worker or an operator.
                 request = DECODERS[step.version](step.body)
                 self._touched += _effects_named_by(request)
                 if isinstance(request, effect_requests.RetryGivenUp):
                     yield from self._trail.retried(request.keys, at)
             if ordinal in self._commits:
                 yield from self._effects(self._commits[ordinal], step, at)
+            # A post with a failure is another cluster's, on its way back. `_arrival` reports that.
             yield from (self._sent(post, at) for post in own_posts if post.failure is None)
         yield from self._trail.compare(self._touched, (f"{entry.index}.0", entry.time_ns))
         self._commits.clear()
@@ -174,18 +183,18 @@ class OutsideWork(Steps):
         for (cls, name), position in self._positions.items():
             if position != before.get((cls, name)):
                 yield cls(name=name, start=before.get((cls, name)), end=position)
-        commands = sum(step.via in COMMANDS and step.status in APPLIED for step in steps.values())
+        commands = sum(
+            step.via in FORGOTTEN_COMMANDS and step.status in APPLIED for step in steps.values()
+        )
         yield EntryDone(index=entry.index, time_ns=entry.time_ns, commands=commands)
 
     def _release(self, entry: EntryHeader) -> Iterator[Release]:
-        former, self._build = self._build, self.machine.build
-        if (
-            former is not None
-            and self._build is not None
-            and not self._build.is_called(former.name)
-        ):
+        """Yield a line if this entry has activated another build."""
+        former, current = self._build, self.machine.build
+        self._build = current
+        if former is not None and current is not None and not current.is_called(former.name):
             yield Release(
-                build=self._build.name,
+                build=current.name,
                 previous=former.name,
                 migrations=list(self._migrations),
                 index=entry.index,
@@ -194,6 +203,7 @@ class OutsideWork(Steps):
         self._migrations.clear()
 
     def _stream_positions(self) -> dict[StreamName, str]:
+        """Return how far each importer has read and each exporter has written."""
         streams = self.machine.state.streams
         positions: dict[StreamName, str] = {
             (Imported, name): source.position for name, source in streams.sources.items()
@@ -232,8 +242,9 @@ class OutsideWork(Steps):
     ) -> Iterator[WorkerLine]:
         """Yield the line for an effect's result or for an incoming post.
 
-        `slot` is the request that has delivered it. If its handler failed and was parked, a later
-        retry has no such slot, so the arrival is listed only once.
+        `slot` is the request that has delivered the result or post, and `posts` are those that the
+        step has sent. If the handler fails, the machine may keep the message, and retry it later.
+        That retry has no request, so `slot` is None, and the arrival is listed only once.
         """
         if step.ordinal in self._abandoned:
             yield self._answered(step, self._abandoned[step.ordinal], "abandoned", at)
@@ -243,7 +254,8 @@ class OutsideWork(Steps):
             request = _request_in(slot)
             is_returned = any(post.failure is not None for post in posts)
             outcome = "applied" if step.status in APPLIED else "failed"
-            yield (PostReceived if step.via == Via.POST else ReturnReceived)(
+            line_class = PostReceived if step.via == Via.POST else ReturnReceived
+            yield line_class(
                 **self._subject(step, at),
                 post=_name_of(request.post),
                 cluster=request.sender,
@@ -263,6 +275,8 @@ class OutsideWork(Steps):
         return subject_of(self._actor(step), step.name, fields, at)
 
     def _actor(self, step: Step) -> tuple[str | None, Any]:
+        """Return the class name and the key of the step's actor. If the key cannot be decoded,
+        return the step's own text for it."""
         if step.route is not None:
             with suppress(ValueError):  # Another cluster may post to any key.
                 return actor_and_key(self.machine.app, step.route.actor.id, step.key)
@@ -284,13 +298,19 @@ def _effects_named_by(request: object) -> Sequence[str]:
 
 def _request_in(slot: memoryview) -> Any:
     """Decode the system request in a COMMAND slot."""
-    *_, key_bytes, number = COMMAND.unpack_from(slot)
-    return DECODERS[number](bytes(slot[COMMAND.size + key_bytes :]))
+    *_, key_length, request_type = COMMAND.unpack_from(slot)
+    return DECODERS[request_type](bytes(slot[COMMAND.size + key_length :]))
 
 
-def _ordinal_of(post: Post) -> int:
-    _, _, ordinal, _ = post.stamp
-    return ordinal
+def _posts_by_ordinal(egress: bytes) -> dict[int, list[Post]]:
+    """Return the posts among an entry's outputs, by the ordinal of the step that has sent them."""
+    posts: dict[int, list[Post]] = {}
+    for kind, tag, slot in slots_of(memoryview(egress)):
+        if tag == POST and kind == SlotType.EVENT:
+            post = decode_post(parse_event(bytes(slot)).body)
+            _, _, ordinal, _ = post.stamp
+            posts.setdefault(ordinal, []).append(post)
+    return posts
 
 
 def _name_of(post: Post) -> str | None:
@@ -298,7 +318,10 @@ def _name_of(post: Post) -> str | None:
     the original, which it records only from cluster version 10 on; before that, return None.
     """
     stamp = post.stamp if post.failure is None else post.original
-    return None if stamp is msgspec.UNSET else f"{position_text(stamp[1:])}@{stamp[0]}"
+    if stamp is msgspec.UNSET:
+        return None
+    time_ns, position = stamp[0], stamp[1:]
+    return f"{position_text(position)}@{time_ns}"
 
 
 def _replay(directory: Path, after: int, last: int) -> Iterator[bytes]:
@@ -315,7 +338,7 @@ def _replay(directory: Path, after: int, last: int) -> Iterator[bytes]:
             egress = machine.replay(entry, body)
         if work is not None:
             yield from map(encode_line, work.lines(entry, body, egress))
-            yield b""
+            yield b""  # An empty chunk makes `serve` flush.
     if machine.known_difference:
         yield encode_line(ReplayWarning(text=machine.warning()))
 

@@ -7,6 +7,9 @@ A log may end in uncommitted entries that a later leader has replaced. So the mo
 read first, and each of the others only for the entries before those that are already covered. A
 backup of a series is fetched only if it is needed, and only one is on disk at a time. A log that
 cannot be read or replayed leaves a gap and a warning.
+
+A *series* is a folder or bucket with many backups (series.py). The class `History` is an opened
+log. A log's *lineage* tells it from unrelated logs with the same cluster id (histories.py).
 """
 
 import heapq
@@ -31,6 +34,7 @@ from .opening import is_series, list_series, logs_at, open_log
 from .series import StoredBackup, choose
 
 ENTRY_LINE = b'{"kind":"entry"'
+"""How the worker's last line for each entry begins."""
 
 
 @define(eq=False)
@@ -46,8 +50,9 @@ class LaterLogs:
     """The last entry that any of them is known to have."""
     warnings: list[str] = field(factory=list[str], init=False)
     _opened: list[History] = field(factory=list[History], init=False)
-    _stored: dict[StoredBackup, str] = field(factory=dict[StoredBackup, str], init=False)
-    """The newer backups, each with the location of its series."""
+    """The logs of data directories and of single backups, which stay open."""
+    _series_backups: dict[StoredBackup, str] = field(factory=dict[StoredBackup, str], init=False)
+    """The newer backups in a series, which are fetched on demand. Each maps to its location."""
 
     def add(self, location: str) -> None:
         """Add the logs at a location: a data directory, a backup, or a series of backups. Raises
@@ -56,7 +61,7 @@ class LaterLogs:
         cluster, lineage = self.backup.identity.cluster_id, lineage_of(self.backup)
         if is_series(location):
             series = list_series(location, cluster.hex())
-            self._stored |= {
+            self._series_backups |= {
                 stored: location
                 for stored in series
                 if stored.last > lineage.last and lineage.may_share_history(stored.lineage)
@@ -81,18 +86,24 @@ class LaterLogs:
         most up-to-date first, and then the best backup of a series.
         """
         yield from sorted(self._opened, key=_end_of, reverse=True)
-        newer = sorted(self._stored, key=lambda stored: stored.last)
+        newer = sorted(self._series_backups, key=lambda stored: stored.last)
         if isinstance(moment, datetime):
             newer = [stored for stored in newer if stored.begins <= moment]
         if newer:
             stored = choose(newer, moment)
-            yield self.stack.enter_context(open_log(self._stored[stored], self.key_files, stored))
+            yield self.stack.enter_context(
+                open_log(self._series_backups[stored], self.key_files, stored)
+            )
 
     def restore_from(self, log: History, index: int) -> None:
         """Move the restored point to entry `index` of a later log, which takes the backup's
         place."""
-        self._opened = [each for each in (self.backup, *self._opened) if each is not log]
-        self._stored = {each: at for each, at in self._stored.items() if each.last > log.last}
+        self._opened = [opened for opened in (self.backup, *self._opened) if opened is not log]
+        self._series_backups = {
+            stored: location
+            for stored, location in self._series_backups.items()
+            if stored.last > log.last
+        }
         self.backup, self.index = log, index
 
     def lines(self) -> Iterator[WorkerLine]:
@@ -111,6 +122,7 @@ class LaterLogs:
             for history in heapq.merge(opened, fetched, key=_end_of, reverse=True):
                 last = history.last if listed_after is None else min(history.last, listed_after)
                 self.last = max(self.last, last)
+                # A replay needs a state to start from. `earliest` is the log's first such state.
                 if history.earliest is None:
                     continue
                 after = max(history.earliest, self._last_shared(history))
@@ -125,9 +137,9 @@ class LaterLogs:
 
     def _fetch_each(self) -> Generator[History]:
         """The newer backups, newest first. Each is removed when the next is asked for."""
-        for stored in sorted(self._stored, key=lambda stored: stored.last, reverse=True):
+        for stored in sorted(self._series_backups, key=lambda stored: stored.last, reverse=True):
             try:
-                with open_log(self._stored[stored], self.key_files, stored) as history:
+                with open_log(self._series_backups[stored], self.key_files, stored) as history:
                     yield history
             except (OperatorError, OSError) as error:
                 self.last = max(self.last, stored.last)
@@ -147,7 +159,7 @@ class LaterLogs:
         assert after < last <= history.last
         part = self.stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - the stack closes it.
         arguments = str(history.directory), str(after), str(last)
-        done = 0
+        entries_done = 0
         with (
             tempfile.TemporaryFile() as errors,
             worker.start(
@@ -164,14 +176,16 @@ class LaterLogs:
             for line in process.stdout:
                 if line.endswith(b"\n"):  # The worker may die at any byte.
                     part.write(line)
-                    done += line.startswith(ENTRY_LINE)
-                    advance(done)
+                    if line.startswith(ENTRY_LINE):
+                        entries_done += 1
+                    advance(entries_done)
             if process.wait():
                 errors.seek(0)
                 reason = worker.error_text(process, errors.read()).splitlines()[-1]
                 if process.returncode == -signal.SIGALRM:
                     reason = f"a handler has not returned within {STUCK_S} s"
-                self.warnings.append(f"Entry {after + done + 1} cannot be replayed: {reason}")
+                failed_index = after + entries_done + 1
+                self.warnings.append(f"Entry {failed_index} cannot be replayed: {reason}")
         return part
 
 
@@ -183,6 +197,8 @@ def _is_of_another_history(log: History, lineage: Lineage) -> bool:
 
 
 def _differ_at(index: int, *logs: History) -> bool:
+    """Return whether these logs have different entries at this index. In Raft, two entries with the
+    same index and term are the same."""
     terms = {entry.term for log in logs for entry, _ in log.entries(index, index)}
     return len(terms) > 1
 

@@ -74,6 +74,8 @@ class Manifest:
         try:
             fields: dict[str, Any] = json.loads(text)
             crc = fields.pop("crc32")
+            # The checksum covers the decoded fields. Encoding them again must give the same text,
+            # or a change that decodes alike, such as added whitespace, would go unnoticed.
             if _encode(fields | {"crc32": crc}) != text or crc != zlib.crc32(_encode(fields)):
                 raise damaged(where, 0, "its checksum does not match")
             version = fields.pop("format")
@@ -111,7 +113,7 @@ class Blocks:
             while view:
                 room = BLOCK_BYTES - self.size % BLOCK_BYTES
                 part, view = view[:room], view[room:]
-                if room == BLOCK_BYTES:
+                if room == BLOCK_BYTES:  # A new block begins.
                     self.crcs.append(0)
                 self.crcs[-1] = zlib.crc32(part, self.crcs[-1])
                 self.size += len(part)

@@ -37,26 +37,30 @@ def reach(logs: LaterLogs, moment: int | datetime, taken: datetime) -> None:
     when the backup was taken. Raises OperatorError if no log reaches the moment.
     """
     backup = logs.backup
-    if logs.index < backup.last or moment == backup.last:
+    if logs.index < backup.last or moment == backup.last:  # The moment is within the backup.
         return
     # A backup that was taken after the moment covers it, even if its last entry is earlier: the
     # cluster may have been idle in between.
     is_covered = isinstance(moment, datetime) and moment <= taken
+    # The furthest point that any log reaches, for the error message.
     latest, latest_index = backup, backup.last
     for log in logs.continuations(moment):
+        # Skip a log that cannot be replayed at all, or only from a point after the moment.
         if log.earliest is None or _is_before(moment, log, max(1, log.earliest)):
             continue
         index = index_at(log, moment)
-        # A member's last entries may have been replaced by another leader's.
-        last = log.committed if _has_peers(log) else log.last
-        # The log reaches the moment if it goes on after that entry, if the moment names that very
-        # entry, or if the backup covers the moment anyway.
-        if index <= last and (index < log.last or index == moment or is_covered):
+        # With several replicas, uncommitted entries may have been replaced by another leader's.
+        last_trusted = log.committed if _has_peers(log) else log.last
+        # `index` is this log's last entry up to the moment. If the log ends there, the cluster may
+        # have had further entries before the moment. That is ruled out only if the moment names
+        # that very entry, or if the backup covers the moment anyway.
+        is_complete = index < log.last or index == moment or is_covered
+        if index <= last_trusted and is_complete:
             if index > backup.last:
                 logs.restore_from(log, index)
             return
-        if last > latest_index:
-            latest, latest_index = log, last
+        if last_trusted > latest_index:
+            latest, latest_index = log, last_trusted
     if is_covered and latest is backup:
         return
     wanted = f"entry {moment}" if isinstance(moment, int) else local_text(moment)
@@ -75,6 +79,7 @@ def _is_before(moment: int | datetime, log: History, index: int) -> bool:
 
 
 def _has_peers(log: History) -> bool:
+    """Return whether the log's replica may have been one of several."""
     identity = log.identity
     is_member = identity.joining or len(identity.founders) > 1 or log.log_index.configurations
     return bool(is_member or StartOptions.load(log.directory).peer_address)

@@ -8,8 +8,11 @@ that start together may each take one.
 
 A replica that is not serving takes no backup, nor does a follower whose disk is full, since its
 stale state would take the place of a newer backup. Backups that reach their maximum age are removed
-in any case. Only backups of the replica's own history count (histories.py), and the replica warns
-of backups of other histories as soon as it serves.
+in any case.
+
+A cluster that has lost all its data may start empty under its old id. Its new log is then another
+*history* (histories.py). Only backups of the replica's own history count, and the replica warns of
+backups of other histories as soon as it serves.
 
 `run` calls `poll` in a loop, and each poll has two parts. `_expire_if_due` removes the backups that
 have reached the maximum age. `_take_if_due` checks the replica's health, its slot and the store, in
@@ -68,7 +71,7 @@ class Schedule:
     """Returns the last entry of the new backup."""
     warn: Callable[[str], None]
     retention: Retention = field(factory=Retention)
-    _expiry_s: float | None = field(default=None, init=False)
+    _expiry_checked_s: float | None = field(default=None, init=False)
     """When the store was last checked for backups of the maximum age."""
     _done_period: int | None = field(default=None, init=False)
     """The last period that is known to have a backup."""
@@ -79,8 +82,8 @@ class Schedule:
     _record: BackupRecord | None = field(default=None, init=False)
     """What status and metrics show about backups; None until `_record_at` has loaded it."""
     _settled: tuple[Identity, Lineage] | None = field(default=None, init=False)
-    """The directory's history once it cannot change, which saves reading the log again."""
-    _others: int | None = field(default=None, init=False)
+    """The cached result of `_lineage`, with the identity that the directory had at the time."""
+    _other_histories_count: int | None = field(default=None, init=False)
     """The number of backups of other histories at the last look at the store; None before the
     first.
     """
@@ -127,13 +130,15 @@ class Schedule:
             self._take_if_due(now_s)
         except UnverifiedBackup as error:  # Another attempt would store the same again.
             self._record_failure(error, now_s)
-            self._done_period = self._failed_period
+            self._done_period = self._failed_period  # `_record_failure` has set the current period.
             self.warn(str(error))
         except OperatorError as error:
             self._record_failure(error, now_s)
-            # `poll` also removes old backups, so it must run again within their margin. Without a
-            # maximum age, the margin is 0 and sets no limit.
-            retry_s = min(RETRY_S, self.every_s / 4, self.retention.margin_s / 2 or RETRY_S)
+            retry_s = min(RETRY_S, self.every_s / 4)
+            # `poll` also removes old backups, which takes a check every half margin (see
+            # `_expire_if_due`). The margin is 0 if backups have no maximum age.
+            if self.retention.margin_s:
+                retry_s = min(retry_s, self.retention.margin_s / 2)
             self.warn(f"The backup failed, and will be retried in {retry_s:g} s. {error}")
             return retry_s
         return min(POLL_S, self.every_s / SLOTS)
@@ -141,10 +146,14 @@ class Schedule:
     def _expire_if_due(self, now_s: float) -> None:
         """Remove this history's backups that have reached the maximum age. They count as too old
         `margin_s` early, so a check every half margin removes them in time."""
-        retention, last_s = self.retention, self._expiry_s
-        if retention.max_age_s is None or (last_s and 0 <= now_s - last_s < retention.margin_s / 2):
+        retention, checked_s = self.retention, self._expiry_checked_s
+        if retention.max_age_s is None:
             return
-        self._expiry_s, now = now_s, datetime.fromtimestamp(now_s, UTC)
+        # A negative interval means that the clock was set back, and must not put the check off.
+        if checked_s and 0 <= now_s - checked_s < retention.margin_s / 2:
+            return
+        self._expiry_checked_s = now_s
+        now = datetime.fromtimestamp(now_s, UTC)
         try:
             lineage = self._lineage()
             stored, _ = split_own(self._cluster_backups(), lineage.history)
@@ -162,6 +171,8 @@ class Schedule:
         self._save(now_s)
 
     def _take_if_due(self, now_s: float) -> None:
+        """Take a backup if this replica's slot has begun and the period has none. Raises
+        OperatorError if that fails, or if the replica is in no state to take one."""
         period = int(now_s // self.every_s)
         # The replica's health is not checked once a period has its backup. So `_served_s` keeps
         # advancing here, or that unchecked time would count as an outage.
@@ -185,17 +196,22 @@ class Schedule:
             )
         is_due = now_s % self.every_s >= self._offset_s(identity.replica_id, health.is_leader)
         # Look at the store once even before a backup is due, to warn early of other histories.
-        if not is_due and self._others is not None:
+        has_surveyed = self._other_histories_count is not None
+        if not is_due and has_surveyed:
             return
         stored = self._survey(now_s)
         if not is_due:
             return
         record = self._record_at(now_s)
-        if not any(backup.taken.timestamp() // self.every_s == period for backup in stored):
-            record.last_s, record.last_entry = now_s, self.take()
+        has_backup = any(backup.taken.timestamp() // self.every_s == period for backup in stored)
+        if not has_backup:
+            last_entry = self.take()
+            record.last_s, record.last_entry = now_s, last_entry
+            self._failed_period = None
             # Expiry spares the newest backup. That is now another one, so check again at once.
-            self._failed_period = self._expiry_s = None
-        # Another replica's backup does not hide this one's failure.
+            self._expiry_checked_s = None
+        # The period has a backup now. But if this replica has failed in this period and another one
+        # has stepped in, the failure stays on record.
         if self._failed_period != period:
             record.failures, record.error = 0, None
         self._done_period = period
@@ -204,9 +220,9 @@ class Schedule:
     def _survey(self, now_s: float) -> list[StoredBackup]:
         """Record what the store holds, and return the backups of this history."""
         own, others = split_own(self._cluster_backups(), self._lineage().history)
-        if others and len(others) != self._others:
+        if others and len(others) != self._other_histories_count:
             self.warn(other_histories_warning(len(others)))
-        self._record_at(now_s).of_other_histories = self._others = len(others)
+        self._record_at(now_s).of_other_histories = self._other_histories_count = len(others)
         self._record_newest(own, now_s)
         self._save(now_s)
         return own
@@ -218,8 +234,10 @@ class Schedule:
         """Return where the replica's log ends, and the id of its history. Once the entry that gave
         the id is committed, the id cannot change and the result is cached. Its `last` then goes
         stale, but is needed only for a log without an id."""
-        if self._settled and self._settled[0] == load_identity(self.directory):
-            return self._settled[1]
+        if self._settled:
+            cached_identity, cached_lineage = self._settled
+            if cached_identity == load_identity(self.directory):
+                return cached_lineage
         log = open_history(self.directory)
         lineage = lineage_of(log)
         if lineage.history and lineage.history.since <= log.log_index.commit:
@@ -243,11 +261,12 @@ class Schedule:
         """Record the newest verified backup. Ignore any that a wrong clock has dated in the future,
         since it would look fresh forever.
         """
-        good = [backup for backup in stored if backup.verified]
-        dated = [backup for backup in good if backup.taken.timestamp() < now_s + self.every_s]
+        verified = [backup for backup in stored if backup.verified]
+        future_s = now_s + self.every_s
+        plausible = [backup for backup in verified if backup.taken.timestamp() < future_s]
         record = self._record_at(now_s)
-        record.last_s = dated[-1].taken.timestamp() if dated else None
-        record.last_entry = dated[-1].last if dated else None
+        record.last_s = plausible[-1].taken.timestamp() if plausible else None
+        record.last_entry = plausible[-1].last if plausible else None
 
     def _record_failure(self, error: OperatorError, now_s: float) -> None:
         record = self._record_at(now_s)

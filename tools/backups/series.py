@@ -33,7 +33,8 @@ NAME = re.compile(
     r"(?:_history_([0-9a-f]{16})_since_([1-9]\d*))?(_unverified)?\.tar(\.age)?"
 )
 PERIODS = {"": "%F %T.%f", "h": "%F %H", "d": "%F", "w": "%G %V", "mo": "%Y %m", "y": "%Y"}
-"""The units of --keep. Two times are in the same period if its format renders them alike."""
+"""The units of --keep, each with a format for `strftime`. Two times are in the same period if that
+format renders them alike. Without a unit, each backup is a period of its own."""
 MARGIN_S_MAX = 600.0
 NO_ID = "none"
 """Stands for the id of a history that has none."""
@@ -46,6 +47,7 @@ class StoredBackup:
     taken: datetime
     begins: datetime
     last: int
+    """The index of the backup's last entry."""
     cluster: str
     replica: int
     verified: bool = True
@@ -60,6 +62,7 @@ class StoredBackup:
     @property
     def name(self) -> str:
         """The name of the backup's file."""
+        # `[:-3]` cuts the microseconds down to milliseconds.
         taken, begins = (
             f"{at.astimezone(UTC):%Y%m%dT%H%M%S.%f}"[:-3] for at in (self.taken, self.begins)
         )
@@ -73,14 +76,26 @@ def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]
     """The backups whose cluster id has this prefix, grouped by cluster, oldest first."""
     backups: list[StoredBackup] = []
     for name in names:
-        if (match := NAME.fullmatch(name)) and match[4].startswith(cluster):
-            with suppress(ValueError):
-                taken, begins = datetime.fromisoformat(match[1]), datetime.fromisoformat(match[2])
-                # `numbers` is (last, cluster, replica), and `marks` is (verified, encrypted).
-                numbers = int(match[3]), match[4], int(match[5])
-                history = HistoryId(match[6], int(match[7])) if match[6] else None
-                marks = not match[8], bool(match[9])
-                backups.append(StoredBackup(taken, begins, *numbers, *marks, history))
+        match = NAME.fullmatch(name)
+        if match is None:
+            continue
+        taken, begins, last, cluster_id, replica, history_id, since, unverified, encrypted = (
+            match.groups()
+        )
+        if not cluster_id.startswith(cluster):
+            continue
+        with suppress(ValueError):  # The digits may not be a valid date.
+            backup = StoredBackup(
+                taken=datetime.fromisoformat(taken),
+                begins=datetime.fromisoformat(begins),
+                last=int(last),
+                cluster=cluster_id,
+                replica=int(replica),
+                verified=not unverified,
+                encrypted=bool(encrypted),
+                history=HistoryId(history_id, int(since)) if history_id else None,
+            )
+            backups.append(backup)
     # Clusters are ordered by the date of their first backup. In a dict the last value for a key
     # wins, hence the reversed order.
     first_taken = {
@@ -107,19 +122,25 @@ def split_own(
     backups: Sequence[StoredBackup], history: HistoryId | None
 ) -> tuple[list[StoredBackup], list[StoredBackup]]:
     """Split the backups of one cluster into those of this history, and all others."""
-    known = {*filter(None, (history, *(backup.history for backup in backups)))}
+    known = {backup.history for backup in backups if backup.history}
+    if history:
+        known.add(history)
     own: list[StoredBackup] = []
     others: list[StoredBackup] = []
     for backup in backups:
-        (own if _history_of(backup, known) == history else others).append(backup)
+        if _history_of(backup, known) == history:
+            own.append(backup)
+        else:
+            others.append(backup)
     return own, others
 
 
 def _history_of(backup: StoredBackup, known: Iterable[HistoryId]) -> HistoryId | None:
     """Return the history that a backup belongs to, or None.
 
-    A backup without an id is assigned to the known history that got its id last, provided that the
-    backup ends before that happened.
+    A log from before cluster version 11 has no id, and gets one at the entry `since`. So a backup
+    without an id can only belong to a history that got its id after the backup's last entry. It is
+    assigned to the known history that got its id last, if that history qualifies.
     """
     if backup.history:
         return backup.history
@@ -158,8 +179,9 @@ class Retention:
     def parse(cls, text: str, max_age: str | None = None) -> Retention:
         """Parse a policy such as 24h,7d,4w, and an age such as 14d. Raises OperatorError."""
         rules: list[tuple[int, str]] = []
-        for part in () if text == "all" else text.split(","):
-            match = re.fullmatch(r"([1-9]\d{0,5})([a-z]*)", part.strip())
+        rule_texts = () if text == "all" else text.split(",")
+        for rule_text in rule_texts:
+            match = re.fullmatch(r"([1-9]\d{0,5})([a-z]*)", rule_text.strip())
             if match is None or match[2] not in PERIODS:
                 raise OperatorError(
                     f"{text!r} does not say which backups to keep: write numbers with h, d, w, mo "
@@ -193,7 +215,8 @@ class Retention:
             return []
         age_max = timedelta(seconds=self.max_age_s - self.margin_s)
         ordered = sorted(backups, key=_log_order)
-        spared = ordered[-1:] + [backup for backup in ordered if backup.verified][-1:]
+        verified = [backup for backup in ordered if backup.verified]
+        spared = ordered[-1:] + verified[-1:]  # The newest of each list, if it has any.
         return [
             backup
             for backup, taken in zip(ordered, dates_of(ordered, now), strict=True)
@@ -208,7 +231,9 @@ class Retention:
 
     def _retained(self, backups: Sequence[StoredBackup]) -> set[StoredBackup]:
         """Return the backups that some rule keeps."""
-        retained = set[StoredBackup]() if self.rules else set(backups)
+        if not self.rules:
+            return set(backups)
+        retained: set[StoredBackup] = set()
         for count, unit in self.rules:
             # The newest backup of each period, with the latest period first.
             newest: dict[str, StoredBackup] = {}
@@ -222,16 +247,19 @@ def dates_of(backups: Sequence[StoredBackup], now: datetime) -> list[datetime]:
     """Return when each of these backups, given oldest first, was taken. A backup that a wrong clock
     has dated in the future gets the date of the next backup, or `now`.
     """
-    dates = [now]
+    dates: list[datetime] = []
+    date = now
     for backup in reversed(backups):
-        dates.append(backup.taken if backup.taken <= now else dates[-1])
-    # Back to oldest first, and without the `now` that the list began with.
-    return dates[:0:-1]
+        if backup.taken <= now:
+            date = backup.taken
+        dates.append(date)
+    dates.reverse()
+    return dates
 
 
 def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> StoredBackup:
     """Return the backup that covers a moment (an entry's index, a time, or None for the latest), or
-    else the last backup before it. Raises OperatorError.
+    else the last backup before it. `backups` are given oldest first. Raises OperatorError.
     """
     clusters = sorted({backup.cluster for backup in backups})
     if len(clusters) > 1:
@@ -252,7 +280,8 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
         return backups[-1]
     if isinstance(moment, int):
         return next((backup for backup in backups if backup.last >= moment), backups[-1])
-    # `begins` is log time, which no single wrong clock can spoil.
+    # Go by `begins`, which is the time of an entry in the replicated log. `taken` comes from the
+    # clock of one machine, which may be wrong.
     covering = [backup for backup in backups if backup.begins <= moment]
     if not covering:
         begins = local_text(min(backup.begins for backup in backups))
@@ -267,7 +296,8 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
 def substitutes_for(
     chosen: StoredBackup, backups: Sequence[StoredBackup], moment: int | datetime | None
 ) -> list[StoredBackup]:
-    """Return the other backups that restore to the same point as `chosen`, newest first."""
+    """Return the other backups that restore to the same point as `chosen`, newest first. They can
+    take its place if it turns out to be unusable."""
 
     def holds_the_point(backup: StoredBackup) -> bool:
         # A backup that was taken before the moment will do if it ends where `chosen` does.

@@ -31,6 +31,7 @@ DIRECTORY_BUCKET = "--x-s3"
 """How the names of Amazon's directory buckets end. They refuse Content-MD5, and have no Object Lock."""
 CHUNK_BYTES = 1 << 20
 WRITING = "writing"
+"""How the name of a scratch directory ends, in which a backup is written before it is renamed."""
 LOCKED_CODE = re.compile(r"ObjectLocked|UnderRetention|RetentionPolicy")
 LOCKED_MESSAGE = re.compile(
     r"object (is )?lock|WORM protected|legal hold|under retention|retention (policy|period)",
@@ -198,6 +199,7 @@ class Bucket:
 
     bucket: str
     prefix: str
+    """What precedes each name in an object's key. It is empty, or ends with a slash."""
 
     def sizes(self) -> dict[str, int]:
         """The size of each object."""
@@ -219,8 +221,9 @@ class Bucket:
             with closing(stored["Body"]) as copy:
                 if not _differs(source, copy):
                     return
+        # The object is damaged, and must not stay in the series.
         is_removed = False
-        with suppress(OperatorError):  # The damage matters more.
+        with suppress(OperatorError):  # Report the damage, rather than a failure to remove it.
             is_removed = self.remove(name)
         if is_removed:
             raise _altered(S3 + self.bucket)
@@ -242,9 +245,9 @@ class Bucket:
                 client.delete_object(Bucket=self.bucket, Key=self.prefix + name)
             except client.exceptions.ClientError as error:
                 code, message = _refusal(error)
-                if LOCKED_CODE.search(code) or LOCKED_MESSAGE.search(
-                    message.replace(self.prefix + name, "")
-                ):
+                # The message may quote the object's key, whose words must not count.
+                message = message.replace(self.prefix + name, "")
+                if LOCKED_CODE.search(code) or LOCKED_MESSAGE.search(message):
                     return False
                 raise
         return True
@@ -294,17 +297,15 @@ def _s3_config(profile: Container[str]) -> Any:
 
     `put` compares the whole file anyway. A user's own variable or profile takes precedence.
     """
-    config = import_module("botocore.config").Config
-    options = ("request_checksum_calculation", "response_checksum_validation")
-    return config(
-        **{
-            option: "when_required"
-            for option in options
-            if option in config.OPTION_DEFAULTS
-            and option not in profile
-            and f"AWS_{option.upper()}" not in os.environ
-        }
-    )
+    config_class = import_module("botocore.config").Config
+    settings: dict[str, str] = {}
+    for option in ("request_checksum_calculation", "response_checksum_validation"):
+        if option not in config_class.OPTION_DEFAULTS:  # This boto3 is too old to add them.
+            continue
+        is_set_by_user = option in profile or f"AWS_{option.upper()}" in os.environ
+        if not is_set_by_user:
+            settings[option] = "when_required"
+    return config_class(**settings)
 
 
 def _add_md5(params: dict[str, Any], **_: object) -> None:

@@ -108,10 +108,8 @@ class Directory:
 
     def finish(self, manifest: Manifest) -> None:
         """Sync the directories, read everything back, and compare."""
-        for directory in (
-            *(entry for entry in contents_of(self.path) if entry.is_dir()),
-            self.path,
-        ):
+        subdirectories = [entry for entry in contents_of(self.path) if entry.is_dir()]
+        for directory in (*subdirectories, self.path):
             sync_directory(directory)
         for path in self.path.rglob("*"):
             if path.is_file():
@@ -122,7 +120,10 @@ class Directory:
     def remove(self) -> None:
         """Leave the directory as it was found."""
         for entry in contents_of(self.path):
-            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+            if entry.is_dir():
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
         if self.created:
             self.path.rmdir()
 

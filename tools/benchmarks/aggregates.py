@@ -93,25 +93,27 @@ def _start_client(stack: ExitStack, scratch: Path, *arguments: object) -> Client
     return start_client(stack, command, scratch)
 
 
-def _order(orders: dict[ClientProcess, tuple[object, ...]]) -> list[Any]:
+def _instruct_all(instructions: dict[ClientProcess, tuple[object, ...]]) -> list[Any]:
     """Send each client an instruction, let them work at the same time, and return their answers.
     An instruction is the name of an action of load/stock_client.py, followed by its arguments."""
-    for client, order in orders.items():
-        instruct(client, order)
-    return [read_answer(client) for client in orders]
+    for client, instruction in instructions.items():
+        instruct(client, instruction)
+    return [read_answer(client) for client in instructions]
 
 
 def _measure_load(products: dict[ClientProcess, int], seconds: float) -> Results:
     """Let each client add and remove lines of its product, and return the figures of all."""
 
     def trade(length_s: float) -> list[Any]:
-        return _order({client: ("trade", each, length_s) for client, each in products.items()})
+        return _instruct_all(
+            {client: ("trade", product, length_s) for client, product in products.items()}
+        )
 
     trade(min(WARM_UP_S, seconds))
     began_s = time.perf_counter()
     answers = trade(seconds)
     elapsed_s = time.perf_counter() - began_s
-    latencies_s = sorted(each for answer in answers for each in answer["latencies_s"])
+    latencies_s = sorted(took_s for answer in answers for took_s in answer["latencies_s"])
     commands = len(latencies_s)
     return {
         "per_s": commands / elapsed_s,
@@ -129,7 +131,9 @@ def _measure_system(
         "uncontended": _measure_load(own_products, seconds),
         "contended": _measure_load(dict.fromkeys(clients, 0), seconds),
     }
-    totals = _order({client: ("totals", product) for client, product in own_products.items()})
+    totals = _instruct_all(
+        {client: ("totals", product) for client, product in own_products.items()}
+    )
     if any(total != [lines, lines] for total in totals):
         raise OperatorError(
             f"{system} has sold {totals} units, instead of {lines} of each product."
@@ -160,7 +164,7 @@ def run(
             # The clients start one by one, since the first has to create the database.
             for product in range(clients):
                 started.append(_start_client(stack, scratch, system, address, product))
-                _order({started[-1]: ("stock", product, lines)})
+                _instruct_all({started[-1]: ("stock", product, lines)})
         for number in range(1, runs + 1):
             for system, started in clients_by_system.items():
                 print(f"Measuring {system}, run {number} of {runs}.", file=sys.stderr)

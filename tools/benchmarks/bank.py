@@ -142,6 +142,7 @@ def run(
         raise OperatorError("--message-classes excludes --plain and --both-styles: drop one.")
     source = MESSAGE_CLASSES if message_classes else PLAIN
     options = ("--forget-after", forget_after) if forget_after else ()
+    # "this" is the replica that is measured, and "other" the one that it is compared with, if any.
     releases = {"this": bank_replica(directory, None, source, options)}
     if baseline is not None or forget_after or both_styles:
         other = MESSAGE_CLASSES if both_styles else source
@@ -152,12 +153,17 @@ def run(
             name: stack.enter_context(_client(stack.enter_context(replica), accounts, seconds))
             for name, replica in releases.items()
         }
-        for count, load in enumerate(runs * list(rows), 1):
+        finished = 0
+        for run_number in range(runs):
             # The release that goes second finds warmer caches, so the releases take turns at it.
-            is_odd_run = (count - 1) // len(rows) % 2 == 1
-            for name in reversed(clients) if is_odd_run else clients:
-                rows[load].setdefault(name, []).append(clients[name](load))
-            done(count)
+            order = list(clients)
+            if run_number % 2 == 1:
+                order.reverse()
+            for load, row in rows.items():
+                for name in order:
+                    row.setdefault(name, []).append(clients[name](load))
+                finished += 1
+                done(finished)
     return {"machine": machine(), "accounts": accounts, "loads": rows}
 
 
@@ -176,7 +182,7 @@ def show(report: dict[str, Any]) -> None:
             template.format(median(results[name] for results in runs)) if name in runs[0] else ""
             for name, template in formats.items()
         ]
-        if row.get("other", [None])[0]:
+        if "other" in row and row["other"][0]:  # The baseline has run this load too.
             # A machine's speed drifts, so each run is compared with its neighbor.
             pairs = zip(runs, row["other"], strict=True)
             cells.append(f"{median(ours['per_s'] / other['per_s'] for ours, other in pairs):.2f}")

@@ -16,6 +16,10 @@ away         a follower that missed commands rejoins while clients send half of 
 
 Clients, replicas and the other systems share the cores and the disk; the load average is printed.
 Systems that are not installed are reported as such.
+
+Each part is a function of the same name, which starts its own cluster and returns a dict of
+figures. `run` calls the parts, and `show` prints their figures. The replicas run a ledger of
+accounts, and load/frames_load.py sends the transfers between them.
 """
 
 import multiprocessing
@@ -59,15 +63,21 @@ WARM_UP = 200
 TURN = 100
 """How many commands, or queries, the blocking client sends before it changes to the other kind."""
 LEADER_S = 60.0
+"""The longest wait for a leader."""
 CAUGHT_UP_S = 600.0
+"""The longest wait for a follower to catch up."""
 POLL_S = 0.02
 PROGRESS_S = 1.0
 LAG_MAX_S = 0.1
 """A follower counts as caught up once it lags the leader by no more than this."""
 SETTLE_S = 1.0
+"""In `calm`, how much later the second sender starts than the first."""
 PACED_S = 10
+"""In `away`, the length of each load at a fixed rate."""
 RATE_COMMANDS = 200_000
+"""In `away`, the most commands that are sent to find the highest rate."""
 CALM_COMMANDS = 100_000
+"""In `calm`, how many commands a sender encodes and sends at a time."""
 SPAWN = multiprocessing.get_context("spawn")
 
 
@@ -173,16 +183,17 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
         trails = read_trails(replica.directory for replica in cluster.layout.replicas.values())
         in_turns = _commands_and_queries(cluster, sizes.singles)
     results["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]} | in_turns
-    # The journal takes a batch from the ring `persist`, and releases it once it is synced.
-    if syncs := [
-        row.released_ns - row.taken_ns for trail in trails for row in trail.rows["persist"]
-    ]:
+    # The journal process takes a batch from its queue `persist`, and releases the batch once it is
+    # synced. A replica's *trail* has both times for its latest batches.
+    syncs = [row.released_ns - row.taken_ns for trail in trails for row in trail.rows["persist"]]
+    if syncs:
         results["leftfold"]["journal_sync_p50_us"] = _percentiles(syncs)["p50_us"]
     results["leftfold"]["sync_alone_p50_us"] = sync_alone(directory)["fdatasync_p50_us"]
     if etcd.program():
         with etcd_nodes(directory / "etcd") as nodes:
             results["etcd"] = _percentiles(nodes.latencies_ns(sizes.singles, WARM_UP))
     if syncobj.is_installed():
+        # The result is each command's latency, followed by the total time.
         *took_ns, _ = syncobj.measure(
             directory / "syncobj",
             commands=sizes.singles + WARM_UP,
@@ -204,7 +215,8 @@ def _commands_and_queries(cluster: Cluster, count: int) -> dict[str, float]:
             (queries_ns, partial(client.query, load.LEDGER, Ledger.balance(account))),
         )
         for number in range(2 * (count + TURN)):
-            took_ns, call = kinds[number // TURN % 2]
+            turn = number // TURN
+            took_ns, call = kinds[turn % 2]
             began_ns = time.perf_counter_ns()
             call()
             took_ns.append(time.perf_counter_ns() - began_ns)
@@ -275,20 +287,22 @@ def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 def keep_loading(layout: Layout, first: bool, until_s: float, counted: Any) -> None:
     """Send transfers at full rate until `until_s`, to whichever replica leads. Two processes
-    alternate: one encodes its next commands while the other sends.
+    alternate: one encodes its next commands while the other sends. `counted` is a shared integer,
+    to which both add the transfers that were applied.
     """
     if not first:
         time.sleep(SETTLE_S)
     while time.monotonic() < until_s:
-        leader, rate = layout.replicas.get(leader_of(layout)), None
+        leader = layout.replicas.get(leader_of(layout))
+        result = None
         if leader is not None:
             with suppress(OperatorError, OSError):  # The leader may have just stepped down.
                 send = partial(load.throughput, leader.host, leader.port, prepared=True)
-                rate = send(commands=CALM_COMMANDS, sessions=SESSIONS // 2)
-        if rate is None or rate["refused"]:
+                result = send(commands=CALM_COMMANDS, sessions=SESSIONS // 2)
+        if result is None or result["refused"]:
             time.sleep(POLL_S)
-        elif rate["failures"]:
-            raise OperatorError(f"Not every transfer was applied: {rate}.")
+        elif result["failures"]:
+            raise OperatorError(f"Not every transfer was applied: {result}.")
         else:
             with counted.get_lock():
                 counted.value += CALM_COMMANDS
@@ -351,54 +365,57 @@ def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
         cluster.kill(follower)
         missed = load.throughput(host, port, commands=sizes.away, prepared=True)
         pace = full["per_second"] / 2
-        alone = _paced(host, port, pace)
-        before = _rate(alone, threading.Event())
-        joining = _paced(host, port, pace)
+        never = threading.Event()
+        baseline_load = _paced(host, port, pace)
+        rate_before = _answer_rate(baseline_load, never)
+        # This load is set up before the follower starts, so that it can begin at the same time.
+        first_load = _paced(host, port, pace)
         caught_up = threading.Event()
-        took_s: list[float] = []
+        took_s: list[float] = []  # The thread's result. It stays empty if the thread fails.
 
-        def join() -> None:
+        def rejoin() -> None:
             cluster.members.start(follower)
             took_s.append(cluster.catch_up(follower))
             caught_up.set()
 
-        thread = threading.Thread(target=join, daemon=True)
+        thread = threading.Thread(target=rejoin, daemon=True)
         thread.start()
-        during = _rate(joining, caught_up)
-        rates = [during]
+        rates_during = [_answer_rate(first_load, caught_up)]
         while thread.is_alive():
-            rates.append(_rate(_paced(host, port, pace), caught_up))
+            rates_during.append(_answer_rate(_paced(host, port, pace), caught_up))
         thread.join()
         if not took_s:
             raise OperatorError(f"Replica {follower} did not catch up.")
-        after = cluster.leader()
+        leader_after = cluster.leader()
     return {
         "missed": sizes.away,
         "full_per_s": full["per_second"],
         "two_replicas_per_s": missed["per_second"],
-        "pace_per_s": round(joining.schedule.per_second),
-        "rate_before_per_s": before,
-        "rate_during_per_s": [round(rate) for rate in rates],
-        "kept_percent": 100 * min(rates) / before,
+        "pace_per_s": round(first_load.schedule.per_second),
+        "rate_before_per_s": rate_before,
+        "rate_during_per_s": [round(rate) for rate in rates_during],
+        "kept_percent": 100 * min(rates_during) / rate_before,
         "caught_up_s": took_s[0],
-        "same_leader": leader == after,
+        "same_leader": leader == leader_after,
     }
 
 
 def _paced(host: str, port: int, per_second: float) -> OpenLoop:
+    """Set up a load that sends transfers at a fixed rate, whether or not they are answered."""
     return OpenLoop.connect(host, port, load.ACCOUNTS, per_second, PACED_S)
 
 
-def _rate(paced: OpenLoop, enough: threading.Event) -> float:
-    """Send the load; return the answers per second until `enough` is set, or until the last one."""
-    at: list[tuple[float, int]] = []
+def _answer_rate(paced: OpenLoop, cutoff: threading.Event) -> float:
+    """Send the whole load, and return the answers per second. If `cutoff` is set meanwhile, only
+    the time until then counts."""
+    samples: list[tuple[float, int]] = []  # Each is a time, and the number of answers by then.
     done = threading.Event()
 
     def sample() -> None:
-        while not enough.wait(POLL_S) and not done.is_set():
-            at.append((time.monotonic(), paced.replies.tally.replies))
+        while not cutoff.wait(POLL_S) and not done.is_set():
+            samples.append((time.monotonic(), paced.replies.tally.replies))
 
-    began_s, before = time.monotonic(), paced.replies.tally.replies
+    began_s, answered_before = time.monotonic(), paced.replies.tally.replies
     sampler = threading.Thread(target=sample, daemon=True)
     sampler.start()
     try:
@@ -407,8 +424,11 @@ def _rate(paced: OpenLoop, enough: threading.Event) -> float:
         done.set()
         sampler.join()
         paced.close()
-    ended_s, answered = at[-1] if enough.is_set() and at else (time.monotonic(), len(paced.took_ns))
-    return (answered - before) / (ended_s - began_s)
+    if cutoff.is_set() and samples:
+        ended_s, answered = samples[-1]
+    else:
+        ended_s, answered = time.monotonic(), len(paced.took_ns)
+    return (answered - answered_before) / (ended_s - began_s)
 
 
 def _percentiles(took_ns: list[int]) -> dict[str, float]:
@@ -466,9 +486,11 @@ def show(results: dict[str, Any]) -> None:
         "part", "metric", "median", "runs", title=f"{results['machine']}, load {' → '.join(loads)}"
     )
     for part in PARTS:
-        for name in results[part][0] if part in results else ():
+        if part not in results:
+            continue
+        for name in results[part][0]:
             values = [result[name] for result in results[part]]
-            for label, numbers in _columns(name, values):
+            for label, numbers in _table_rows(name, values):
                 table.add_row(part, label, _median(numbers), " · ".join(map(_format, numbers)))
     console = Console()
     console.print(table)
@@ -476,7 +498,7 @@ def show(results: dict[str, Any]) -> None:
         console.print(f"Not installed, not measured: {name}.")
 
 
-def _columns(name: str, values: list[Any]) -> list[tuple[str, list[Any]]]:
+def _table_rows(name: str, values: list[Any]) -> list[tuple[str, list[Any]]]:
     """Turn one metric's value from each run into (label, numbers) pairs for the table. A dict
     gives a pair for each of its keys, and lists are joined."""
     if isinstance(values[0], dict):

@@ -50,6 +50,7 @@ MIXED_COSTS = (*[0.1] * 19, 18.1)
 """The relative costs of mixed calls. One in twenty is 181 times as expensive as the others, and the
 mean is 1."""
 OFFERED_SHARE_MIN = 0.9
+"""The output has a note if the generator has managed less than this share of the intended load."""
 LABELS = {POSTGRESQL: "PostgreSQL", "http": "leftfold, HTTP"}
 COLUMNS = {
     "offered": ("offered", "{:.1f}x"),
@@ -160,6 +161,8 @@ def run(
     remedy = postgresql_bank.missing() if POSTGRESQL in via else None
     absent = {POSTGRESQL: remedy} if remedy else {}
     combinations = itertools.product((way for way in via if way not in absent), replicas, clients)
+    # Combinations that differ only in a number that does not apply give the same setup. Each setup
+    # is measured once.
     setups = list(dict.fromkeys(itertools.starmap(Setup.of, combinations)))
     rows = uvloop.run(_measure(setups, peaks, directory))
     if svg:
@@ -170,6 +173,7 @@ def run(
 def _series(rows: list[Row]) -> dict[str, list[Row]]:
     """Group the rows that differ only in their load. Each group's name includes the numbers that
     tell it from the other groups."""
+    # A 0 means that the number does not apply to a row, and so is no variation.
     varied = [key for key in ("replicas", "clients") if len({row[key] for row in rows} - {0}) > 1]
     series: dict[str, list[Row]] = {}
     for row in rows:

@@ -66,7 +66,7 @@ class Front:
 
     def cpu_ns(self) -> int:
         """Return the CPU time that the servers have used so far."""
-        return sum(tree_cpu_ns(each.process.pid) for each in self.servers)
+        return sum(tree_cpu_ns(server.process.pid) for server in self.servers)
 
 
 def _absent() -> dict[str, str]:

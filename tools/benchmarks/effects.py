@@ -65,6 +65,8 @@ with open({path!r}, "r+b") as file:
 def note_start(number):
     starts_ns[number] = time.monotonic_ns()
 """
+"""The source that every worker runs to note when a task has started. The benchmark maps the same
+file, and so sees the times without asking the worker."""
 FUNCTION = """
 from leftfold import runs
 from ping_app import Ping
@@ -74,6 +76,7 @@ from ping_app import Ping
 {keyword} ping(ping, key):
     note_start(ping.number)
 """
+"""The source of leftfold's task. `keyword` is `async def`, or `def` to run it in a thread."""
 COLUMNS = {
     "idle_percent": ("idle worker", "{:.2f} %"),
     "delay_p50_ms": ("delay p50", "{:.1f} ms"),
@@ -119,7 +122,8 @@ class _System:
 
     async def send(self, count: int) -> range:
         """Queue new tasks, and return their numbers."""
-        numbers, self.sent = range(self.sent, self.sent + count), self.sent + count
+        numbers = range(self.sent, self.sent + count)
+        self.sent += count
         await self.queue.send(numbers)
         return numbers
 

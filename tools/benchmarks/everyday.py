@@ -75,12 +75,14 @@ def variant(command: Callable[[int], object]) -> tuple[Driver, Callable[[], Requ
     """Return a machine with the customers, and a function whose requests visit them in turn."""
     driver = TimerDriver(app)
     driver.apply_all((str(key), Customer.deposit(1)) for key in range(CUSTOMERS))
-    return driver, ((str(number % CUSTOMERS), command(number)) for number in count()).__next__
+    requests = ((str(number % CUSTOMERS), command(number)) for number in count())
+    return driver, requests.__next__
 
 
 def step_of(name: str) -> Callable[[], float]:
     """Make a function that applies a load's next entry, and returns the nanoseconds per command."""
-    driver, request = variant(LOADS[name][1])
+    _, command = LOADS[name]
+    driver, request = variant(command)
     return lambda: driver.apply(request() for _ in range(ENTRY_COMMANDS))
 
 
@@ -126,6 +128,8 @@ def run_all(
     """Return the median of each load on each side: this release, bare objects and the baseline."""
     check_baseline(baseline)
     loads = [*LOADS, *APPS]
+    # Each side has a worker process, and the names of the loads that it runs. A side's name is also
+    # its key in the results; "cpu_ns" is this release.
     sides = {"cpu_ns": (_worker(None), loads), "bare_ns": (_worker(None, "bare"), [*APPS])}
     if baseline is not None:
         sides["baseline_ns"] = _worker(baseline), loads

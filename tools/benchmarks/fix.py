@@ -56,6 +56,7 @@ class Load:
         self._read()
 
     def _orders(self, count: int) -> list[bytes]:
+        """Build the next `count` orders. FIX calls that message NewOrderSingle (D)."""
         now_ns, numbers = time.time_ns(), range(self._number + 1, self._number + 1 + count)
         self._number += count
         now = write_timestamp(datetime_of(now_ns))
@@ -73,6 +74,7 @@ class Load:
         return data.count(REPORT)
 
     def round_trips_us(self, count: int) -> list[float]:
+        """Send orders one at a time, and return how long each has waited for its report."""
         times_us: list[float] = []
         for order in self._orders(count):
             began_ns = time.perf_counter_ns()
@@ -83,6 +85,7 @@ class Load:
         return times_us
 
     def rate_per_s(self, count: int, in_flight: int) -> float:
+        """Send orders with up to `in_flight` unanswered, and return the reports per second."""
         orders, sent, answered = self._orders(count), 0, 0
         began_s = time.perf_counter()
         while answered < count:
@@ -145,8 +148,9 @@ def run(
                 times_us = load.round_trips_us(singles)
                 before = {process: _cpu_ns(pid) for process, pid in pids.items()}
                 rate = load.rate_per_s(orders, in_flight)
-                for process, pid in pids.items() if name == OURS else ():
-                    cpu_us[process] += (_cpu_ns(pid) - before[process]) / 1e3 / orders / runs
+                if name == OURS:
+                    for process, pid in pids.items():
+                        cpu_us[process] += (_cpu_ns(pid) - before[process]) / 1e3 / orders / runs
                 p50, p99 = median(times_us), quantiles(times_us, n=100, method="inclusive")[-1]
                 results[name].append({"p50_us": p50, "p99_us": p99, "orders_per_s": rate})
         return {"in_flight": in_flight, "acceptors": results, "cpu_us_per_order": cpu_us}

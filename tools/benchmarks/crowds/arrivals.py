@@ -112,10 +112,14 @@ class Crowd:
             while recovery_s is None and monotonic() < give_up_s:
                 await self._offer(buyers, CALM_LOAD, retries, monotonic() + SLICE_S)
                 recovery_s = _recovery_s(self._attempts[calm_from:], ended_s)
-        attempts = [each for each in self._attempts if each.due_s < ended_s]
-        served = [each for each in attempts if each.outcome is Outcome.SERVED]
-        refused = [each for each in attempts if each.outcome is Outcome.REFUSED]
-        second_half = [each.buyer for each in served if 0 < ended_s - each.ended_s <= peak_s / 2]
+        attempts = [attempt for attempt in self._attempts if attempt.due_s < ended_s]
+        served = [attempt for attempt in attempts if attempt.outcome is Outcome.SERVED]
+        refused = [attempt for attempt in attempts if attempt.outcome is Outcome.REFUSED]
+        # Goodput counts only the buyers who were served in the second half of the peak, when the
+        # queues have had time to build up.
+        second_half = [
+            attempt.buyer for attempt in served if 0 < ended_s - attempt.ended_s <= peak_s / 2
+        ]
         return Peak(
             offered=arrived / peak_s / self.capacity_per_s,
             goodput=self._average_calls(second_half) / (peak_s / 2) / self.capacity_per_s,
@@ -135,6 +139,8 @@ class Crowd:
         return sum(buyer.cost_us for buyer in buyers) / fmean(self.costs_us)
 
     async def _rate_with(self, callers: int, seconds: float) -> float:
+        """Return the calls of average cost that are served per second, if each of this many callers
+        makes one call after another."""
         began_s = monotonic()
         served: list[Buyer] = []
 
@@ -155,7 +161,10 @@ class Crowd:
         """Start buyers as a Poisson process at `load` times the capacity. Returns their number."""
         due_s = now_s = monotonic()
         arrived = 0
-        while (due_s := due_s + self._rng.expovariate(load * self.capacity_per_s)) < until_s:
+        while True:
+            due_s += self._rng.expovariate(load * self.capacity_per_s)
+            if due_s >= until_s:
+                break
             if due_s > now_s:
                 await asyncio.sleep(max(STEP_S, due_s - monotonic()))
                 now_s = monotonic()
@@ -191,9 +200,10 @@ def _recovery_s(attempts: list[Attempt], since_s: float) -> float | None:
     for attempt in attempts:
         number = int((attempt.due_s - since_s) / SLICE_S)
         made[number] += 1
-        served[number] += attempt.outcome is Outcome.SERVED
-    complete = int((monotonic() - since_s) / SLICE_S)
-    for first in range(complete - RECOVERED_SLICES + 1):
+        if attempt.outcome is Outcome.SERVED:
+            served[number] += 1
+    finished_slices = int((monotonic() - since_s) / SLICE_S)
+    for first in range(finished_slices - RECOVERED_SLICES + 1):
         numbers = range(first, first + RECOVERED_SLICES)
         if all(served[number] >= RECOVERED_SHARE * made[number] for number in numbers):
             return first * SLICE_S
@@ -201,5 +211,5 @@ def _recovery_s(attempts: list[Attempt], since_s: float) -> float | None:
 
 
 def _latency_ms(attempts: list[Attempt], quantile: float) -> float | None:
-    latencies_s = sorted(each.ended_s - each.due_s for each in attempts)
+    latencies_s = sorted(attempt.ended_s - attempt.due_s for attempt in attempts)
     return 1e3 * latencies_s[int(quantile * len(latencies_s))] if attempts else None

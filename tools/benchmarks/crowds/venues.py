@@ -51,6 +51,7 @@ CREATE FUNCTION hold(wanted bigint, cost_s float) RETURNS void AS $$
     SELECT pg_sleep(cost_s);
 $$ LANGUAGE sql;
 """
+"""The ticket sale in PostgreSQL."""
 POOL_SHARE = 0.5
 """The share of its deadline for which a buyer waits for a connection to PostgreSQL."""
 
@@ -105,6 +106,7 @@ SALE_CALLS = {"commands": _hold, "queries": _look, "both": _look_or_hold}
 BOOK_CALLS = {"bets": _bet, "bet-lists": _list_bets}
 CLIENT_CALLS = SALE_CALLS | BOOK_CALLS
 WEB_BUYERS = {"http": http_buyers, "pages": page_buyers}
+"""The keys of these dicts are the values of the option --via."""
 
 
 async def _call_through(
@@ -162,7 +164,8 @@ async def leftfold(
     async with AsyncExitStack() as stack:
         module = BOOK if via in BOOK_CALLS else SALE
         addresses = stack.enter_context(_cluster(module.__file__, replicas, directory))
-        own, *others = [
+        # The office is a client for setting up and for watching the payments. No buyer uses it.
+        office, *buyers_clients = [
             await stack.enter_async_context(Client.connect(addresses)) for _ in range(1 + clients)
         ]
         if via in WEB_BUYERS:
@@ -170,15 +173,16 @@ async def leftfold(
             _, port = web.wait_until_ready()["address"]
             call = await stack.enter_async_context(WEB_BUYERS[via](port))
         else:
-            call = partial(_call_through, others, CLIENT_CALLS[via])
+            call = partial(_call_through, buyers_clients, CLIENT_CALLS[via])
         if via in BOOK_CALLS:
-            await _open_book(own)
+            await _open_book(office)
             yield Venue(call)
         else:
             work = [sys.executable, "-m", "leftfold.tools", "work", APP, "--connect", addresses]
             worker = stack.enter_context(server(tied_to_parent(work), Path.cwd() / "worker.log"))
-            venue = Venue(call, own)
-            await own.ask(0, SALE.Seat.hold(0))
+            venue = Venue(call, office)
+            # Make one hold and wait for its payment, to be sure that the worker is running.
+            await office.ask(0, SALE.Seat.hold(0))
             if await venue.payment_wait_s() == PATIENT_S:
                 raise OperatorError(f"The worker has run no payment.\n{worker.log.read_text()}")
             yield venue

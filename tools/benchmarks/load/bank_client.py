@@ -72,6 +72,7 @@ async def closed_loop(call: Callable[[], Awaitable[Any]], tasks: int, seconds: f
 
 
 async def _closed_loops(calls: list[Callable[[], Awaitable[Any]]], seconds: float) -> Results:
+    """Run one task for each of `calls`, which repeats that call until the time is up."""
     stopwatch, latencies_s, clock = Stopwatch(), list[float](), time.perf_counter
     end_s = stopwatch.began_s + seconds
 
@@ -112,17 +113,21 @@ def succeeded(replies: list[Any]) -> int:
 async def _many_clients(
     port: int, transfer: Any, pick: Callable[[], str], seconds: float
 ) -> Results:
+    """Measure transfers through CLIENTS clients, each with IN_FLIGHT of them under way."""
+
     def call_of(client: Client) -> Callable[[], Awaitable[Any]]:
         return lambda: client.ask(pick(), transfer(pick(), 1))
 
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(Client(port=port)) for _ in range(CLIENTS)]
-        return await _closed_loops([*map(call_of, clients)] * IN_FLIGHT, seconds)
+        calls = [call_of(client) for client in clients]
+        return await _closed_loops(calls * IN_FLIGHT, seconds)
 
 
 async def _owners(
     port: int, bank: Any, pick: Callable[[], str], tasks: int, seconds: float
 ) -> Results | None:
+    """Measure transfers that name their caller, who must be the owner of the paying wallet."""
     if not hasattr(bank, "Wallet") or "caller" not in signature(Client.ask).parameters:
         return None
     transfer = bank.Wallet.transfer
@@ -162,8 +167,8 @@ async def measure(
             )
         if kind in ("deposits", "rejections"):
             is_deposit = kind == "deposits"
-            command = deposit(1) if is_deposit else transfer(names[0], 1 << 60)
             # A transfer of 2**60 cents exceeds every balance, so it is rejected.
+            command = deposit(1) if is_deposit else transfer(names[0], 1 << 60)
             pairs = [(pick(), command) for _ in range(min(BATCH, 10 * len(names)))]
 
             async def send_pairs() -> int:
@@ -173,6 +178,7 @@ async def measure(
 
             return await in_batches(send_pairs, seconds)
         if kind == "events":
+            # Note the position in the log, cause the events, and then time only their reading.
             count = min(EVENTS, 10 * len(names))
             _, position = blocking.query_with_position(names[0], balance())
             succeeded(blocking.ask_many(transfers(count)))
@@ -182,7 +188,8 @@ async def measure(
                     received += 1
             else:
                 async for _ in client.subscribe(actor=bank.Account, after=position):
-                    if (received := received + 1) == count:
+                    received += 1
+                    if received == count:
                         break
             return stopwatch.results(received)
 

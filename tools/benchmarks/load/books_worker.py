@@ -33,9 +33,11 @@ from .grown_worker import Probed
 SOURCE = (Path(__file__).parent / "books_app.py").read_text()
 RUNS, RUN_CALLS, ENTRY_COMMANDS, FILL_MAX = 5, 4_000, 100, 10_000
 Call = tuple[str, tuple[Any, ...]]
+"""The name of a method of the book, and its arguments."""
 
 
 def _books() -> Any:
+    """Copy the app into the current directory, and import it from there, like a user's code."""
     Path("books.py").write_text(SOURCE)
     sys.path.insert(0, "")
     return importlib.import_module("books")
@@ -68,25 +70,27 @@ def _filled(books: Any, orders: int) -> tuple[Folded, Any]:
     return fold, book
 
 
-def _trading(dice: random.Random, book: Any) -> Iterator[Call]:
+def _trading(rng: random.Random, book: Any) -> Iterator[Call]:
     """Yield calls that keep the size of a book about the same."""
     prices, last_number = list(book.levels), book.last_number
     for _ in range(RUN_CALLS // 4):
-        yield "offer", (dice.choice(prices), 5, "seller")
-        yield "buy", (dice.choice(prices), dice.randint(1, 14))
-        yield "offer", (dice.choice(prices), 5, "seller")
-        yield "cancel", (last_number - dice.randrange(len(book.orders)),)
+        yield "offer", (rng.choice(prices), 5, "seller")
+        yield "buy", (rng.choice(prices), rng.randint(1, 14))
+        yield "offer", (rng.choice(prices), 5, "seller")
+        yield "cancel", (last_number - rng.randrange(len(book.orders)),)
 
 
 def command(orders: int) -> dict[str, float]:
     """Measure the microseconds of a call to a book with this many orders, in both forms."""
-    books, dice = _books(), random.Random(0)
+    books, rng = _books(), random.Random(0)
     fold, book = _filled(books, orders)
     machine = fold.machine
     key = books.app.encode_key(books.Market, 0)
+    # The numbers of the session's requests go on after those that have filled the book.
     requests = itertools.count(len(_fills(orders)) + 1)
 
     def slot(method: str, arguments: tuple[Any, ...]) -> bytes:
+        """Encode a call as a log entry holds it."""
         id, body = books.app.encode(getattr(books.Market, method)(*arguments))
         return padded(client_frames.command(id, SESSION, next(requests), 1, key, body))
 
@@ -101,8 +105,8 @@ def command(orders: int) -> dict[str, float]:
     plain_s: list[float] = []
     leftfold_s: list[float] = []
     for _ in range(RUNS):
-        calls = list(_trading(dice, book))
-        slots = [slot(*each) for each in calls]
+        calls = list(_trading(rng, book))
+        slots = [slot(method, arguments) for method, arguments in calls]
         entries = list(map(b"".join, itertools.batched(slots, ENTRY_COMMANDS, strict=True)))
         methods = [(getattr(book, method), arguments) for method, arguments in calls]
         plain_s.append(_cpu_s(partial(call, methods)))

@@ -85,19 +85,20 @@ def throughput(
 ) -> dict[str, Any]:
     """Send transfers from `sessions` connections, each with up to `window` in flight.
 
-    Returns the reply rate, with the failure counts.
+    `prepared` says that the accounts have their money already. Returns the reply rate, with the
+    failure counts.
     """
     if not prepared:
         prepare(host, port, accounts)
-    each = commands // sessions
+    per_session = commands // sessions
     result = _closed_loop(
         host,
         port,
         sessions,
-        lambda connection: transfers(connection.index, each, accounts),
+        lambda connection: transfers(connection.index, per_session, accounts),
         window,
     )
-    return {"commands": each * sessions, "sessions": sessions, "window": window} | result
+    return {"commands": per_session * sessions, "sessions": sessions, "window": window} | result
 
 
 def transfers(offset: int, count: int, accounts: int) -> Iterable[Call]:
@@ -153,9 +154,10 @@ def connect_frames(host: str, port: int, sessions: int) -> tuple[list[FramesConn
     """Open one connection per session; also return their reply counter."""
     prefix = secrets.token_bytes(8)
     names = [prefix + number.to_bytes(8, "little") for number in range(sessions)]
-    return [
-        FramesConnection.connect(host, port, name, at) for at, name in enumerate(names)
-    ], Replies(sessions)
+    connections = [
+        FramesConnection.connect(host, port, name, index) for index, name in enumerate(names)
+    ]
+    return connections, Replies(sessions)
 
 
 def latency(
@@ -209,10 +211,11 @@ class FramesConnection(LoadConnection):
     session: bytes
     decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
     received: CData | None = field(default=None, init=False)
+    """The buffer for replies, as C sees it."""
     view: memoryview = field(default=memoryview(b""), init=False)
+    """The same buffer, as Python sees it."""
     partial_bytes: int = field(default=0, init=False)
-    """The length of an incomplete frame at the start of the buffer, which `view` and `received`
-    both refer to."""
+    """The length of an incomplete frame at the start of that buffer."""
 
     @classmethod
     def connect(cls, host: str, port: int, session: bytes, index: int) -> FramesConnection:
@@ -273,7 +276,7 @@ class FramesConnection(LoadConnection):
         if consumed < 0:
             raise OperatorError("The replica sent bytes that are not a frame.")
         self.partial_bytes = filled - consumed
-        if consumed and self.partial_bytes:
+        if consumed and self.partial_bytes:  # Move the incomplete frame to the buffer's start.
             self.view[: self.partial_bytes] = bytes(self.view[consumed:filled])
 
     def receive_reply(self, number: int) -> None:
@@ -297,12 +300,13 @@ def _drive(connections: list[FramesConnection], replies: Replies) -> None:
     """Keep every connection's window full until the last reply, or the first refusal."""
     poller = select.epoll()
     by_fd = {connection.link.fileno(): connection for connection in connections}
-    both = select.EPOLLIN | select.EPOLLOUT
+    # While a socket's send buffer is full, wait for room in it as well as for replies.
+    read_or_write = select.EPOLLIN | select.EPOLLOUT
     try:
         for connection in connections:
             connection.link.setblocking(False)
             full = not connection.send(0)
-            poller.register(connection.link, both if full else select.EPOLLIN)
+            poller.register(connection.link, read_or_write if full else select.EPOLLIN)
         unfinished = len(connections)
         while unfinished and not replies.tally.refused:
             ready = poller.poll(STALLED_S)
@@ -312,12 +316,14 @@ def _drive(connections: list[FramesConnection], replies: Replies) -> None:
                 )
             for fd, events in ready:
                 connection = by_fd[fd]
-                before = replies.highest[connection.index]
+                replied_before = replies.highest[connection.index]
                 if events & ~select.EPOLLOUT:
                     connection.receive(replies)
                 replied = replies.highest[connection.index]
                 # Count the connection as finished if this read has brought its last reply.
-                unfinished -= before < connection.count == replied
-                poller.modify(fd, select.EPOLLIN if connection.send(replied) else both)
+                if replied == connection.count and replied_before < replied:
+                    unfinished -= 1
+                full = not connection.send(replied)
+                poller.modify(fd, read_or_write if full else select.EPOLLIN)
     finally:
         poller.close()

@@ -120,7 +120,14 @@ RELEASES: dict[str, list[tuple[str, str]]] = {
 }
 """The edits of APP for each release, as (old text, new text)."""
 USUAL_TIMERS_MAX = 1_000_000
-BATCH, PROBE_S, SETTLE_PROBES, PATIENCE_S = 500, 0.002, 200, 900
+"""The most timers that an app has by default. A run that comes near it raises the limit."""
+BATCH = 500
+PROBE_S = 0.002
+"""The pause between two probes."""
+SETTLE_PROBES = 200
+"""A measurement goes on for this many probes after its action has returned."""
+PATIENCE_S = 900
+"""The longest wait for anything."""
 
 
 class Probed:
@@ -139,9 +146,10 @@ class Probed:
         self.addresses = ",".join(f"{host}:{port}" for host, port in self.layout.addresses)
         self.answers: list[float] = []
         """When each probe was answered, by the monotonic clock."""
-        # The two numbers in the probe's last answer.
+        # The probe's last answer: the number of the active build, and how many timers have fired.
         self.build = self.reminded = 0
         self.waits_ms: dict[str, int] = {}
+        """The result of each step, by its name."""
 
     @contextmanager
     def running(self) -> Generator[None]:
@@ -194,7 +202,9 @@ class Probed:
 
     def longest_wait_ms(self, first: int) -> int:
         """Return the longest time without an answer, since the answer with this number."""
-        return round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
+        return round(
+            1e3 * max(later - earlier for earlier, later in pairwise(self.answers[first:]))
+        )
 
     def settle(self) -> None:
         """Wait for the work that follows an action, such as collecting its garbage."""
@@ -235,13 +245,15 @@ class Probed:
 
     def restart_with(self, changes: list[tuple[str, str]], build: int) -> None:
         """Make a rolling restart, in which the leader comes last and hands over first."""
-        for old, new in [*changes, (f"return {build - 1}, self", f"return {build}, self")]:
+        renumbering = f"return {build - 1}, self", f"return {build}, self"  # In `Probe.look`.
+        for old, new in [*changes, renumbering]:
             self.source = self.source.replace(old, new)
         self.source += "\n"  # With the same size and time, Python would use the old bytecode.
         Path("grown_app.py").write_text(self.source)
         self.until(lambda: leader_of(self.layout))
+        leader = leader_of(self.layout)
         # False sorts before True, which puts the leader last.
-        for id in sorted(self.layout.replicas, key=leader_of(self.layout).__eq__):
+        for id in sorted(self.layout.replicas, key=lambda id: id == leader):
             stopped = self.members.members[id]
             stopped.process.terminate()
             self.until(lambda stopped=stopped: not stopped.alive)
@@ -293,7 +305,9 @@ class Run(Probed):
 
     def fall_due(self) -> None:
         """Make all timers fall due in the same nanosecond, and wait until they have fired."""
-        due_ns, goal = time.time_ns() + 20_000 * self.accounts, self.reminded + self.accounts
+        # Allow 20 µs for each account, so that the timers are set before they fall due.
+        due_ns = time.time_ns() + 20_000 * self.accounts
+        goal = self.reminded + self.accounts
         self.send(self.app.Account.visit(due_ns), range(self.accounts))
         self.until(lambda: self.reminded >= goal)
 
