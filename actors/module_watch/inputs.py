@@ -33,9 +33,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum, IntEnum, ReprEnum, StrEnum
 from functools import cached_property
-from itertools import filterfalse
-from types import CodeType, FunctionType, ModuleType
+from itertools import accumulate, filterfalse
+from types import CodeType, FunctionType, LazyImportType, MappingProxyType, ModuleType
 from typing import Any
+
+from attrs import frozen
 
 from .. import _native
 from ..undeclared.storable import kinds
@@ -61,6 +63,22 @@ ARGUMENT_PARTS_MAX = 4096
 may lead to all the objects of an actor, which no call should have to visit."""
 
 
+@frozen
+class _Answer:
+    """The result of one search."""
+
+    may_be_listed: bool
+    starts: list[object]
+    """The starting points are kept, so that no other object can get one of their ids."""
+    lazy_imports: list[tuple[dict[str, Any], str]]
+    """The scope and the name of each `lazy import` that the search could not follow, because no
+    code had used it yet."""
+
+    def is_outdated(self) -> bool:
+        """Tell whether code has used one of the lazy imports since, which may lead further."""
+        return any(type(scope.get(name)) is not LazyImportType for scope, name in self.lazy_imports)
+
+
 class Inputs:
     """What the cached functions of one App can read."""
 
@@ -73,9 +91,8 @@ class Inputs:
         self._origins = origins
         self.listed_keys = defaultdict[int, set[str]](set)
         """The attributes that are listed one by one, by the id of the watched dict that has them."""
-        self._answers: dict[frozenset[int], tuple[bool, list[object]]] = {}
-        """The answer for each set of starting points, by their ids. The starting points are kept
-        with the answer, so that no other object can get one of those ids."""
+        self._answers: dict[frozenset[int], _Answer] = {}
+        """The answer for each set of starting points, by their ids."""
 
     def forget_answers(self) -> None:
         """Search anew from now on, since an import may have added code."""
@@ -97,13 +114,14 @@ class Inputs:
                 return True
             starts += argument_starts
         key = frozenset(map(id, starts))
-        if key not in self._answers:
+        answer = self._answers.get(key)
+        if answer is None or (answer.lazy_imports and answer.is_outdated()):
             if len(self._answers) >= ANSWERS_MAX:
                 self._answers.clear()
             search = _Search(self._watch, self.listed_keys, cache)
-            self._answers[key] = search.finds_listed(starts), starts
-        answer, _ = self._answers[key]
-        return answer
+            answer = _Answer(search.finds_listed(starts), starts, search.lazy_imports)
+            self._answers[key] = answer
+        return answer.may_be_listed
 
     def _starts_in(self, values: list[object]) -> list[object] | None:
         """List the functions, classes and module members that a call's arguments lead to, or return
@@ -146,6 +164,8 @@ class _Search:
         self._seen: dict[int, object] = {}
         """The objects that it has reached, by their ids."""
         self._has_found_listed = False
+        self.lazy_imports: list[tuple[dict[str, Any], str]] = []
+        """See `_Answer.lazy_imports`."""
 
     def finds_listed(self, starts: list[object]) -> bool:
         """Tell whether these objects lead to a listed one."""
@@ -232,6 +252,9 @@ class _Search:
         yield from (*cells, *cell_contents, function.__defaults__)
         keyword_defaults = function.__kwdefaults__ or {}
         yield from (*keyword_defaults.values(), *vars(function).values())
+        registry = vars(function).get("registry")
+        if type(registry) is MappingProxyType:  # `singledispatch` keeps its implementations there.
+            yield from registry.values()
         scope = function.__globals__
         if not self._is_scope(scope):
             return
@@ -239,10 +262,14 @@ class _Search:
         self._used_names |= names
         may_use_any_global = not names.isdisjoint(ANY_GLOBAL)
         yield from self._members(scope, scope if may_use_any_global else names)
-        package = scope.get("__package__")
+        # A relative import starts from the function's package, or from one that contains it.
+        package = str(scope.get("__package__"))
+        packages = [*accumulate(package.split("."), "{}.{}".format)]
         for name in names:  # Any name may be that of a module which the function imports.
             yield sys.modules.get(name)
-            yield sys.modules.get(f"{package}.{name}")
+            yield from (sys.modules.get(f"{package}.{name}") for package in packages)
+        if "" in names:  # This is the module's name in `from .. import table`.
+            yield from map(sys.modules.get, packages)
 
     def _used_members(self, scope: dict[str, Any]) -> Iterable[object]:
         """Return the members of a scope that the code which was reached so far may use."""
@@ -262,6 +289,8 @@ class _Search:
             is_name_listed = name in listed_keys and value is not self._cache
             if is_name_listed or (is_scope_listed and is_data):
                 self._has_found_listed = True
+            if type(value) is LazyImportType:
+                self.lazy_imports.append((scope, name))
             yield value
 
     def _is_scope(self, attributes: dict[str, Any]) -> bool:

@@ -120,6 +120,7 @@ READERS = {
     "argument": (*LIST, f"def g(): return len(X)\n{CACHE}f(h): return h()", "f(h=g)"),
     "constant": (*LIST, f"class K: pass\nC = K()\nC.x = X\n{CACHE}f(c): return len(c.x)", "f(C)"),
     "import": (*LIST, f"{CACHE}f():\n import host\n return len(host.X)", "f()"),
+    "dispatch": (*LIST, f"g = functools.singledispatch(abs)\ng.register(int, lambda _: len(X))\n{CACHE}f(): return g(0)", "f()"),
     "property": (*LIST, "class K:\n @functools.cached_property\n def p(self): return len(X)\nC = K()", "C.p"),
     "number": ("X = 0\n", "globals()['X'] = 1", ".X", f"{CACHE}f(): return X", "f()"),
     "whole module": ("X = 0\n", "globals()['X'] = 1", "host", f"{CACHE}f(): return X", "f()"),
@@ -135,6 +136,27 @@ def test_no_result_that_depends_on_a_listed_object_outlasts_its_handler(define, 
     memo, write, listed, function, call = READERS[reader]
     body = f"if n: {write}\nreturn {call}"
     _, shop = opened(define(memo + function, body, name="host", scratch=[listed]), strict=False)
+    assert [shop.look(1), shop.step(0), shop.step(1)] == ["1", "0", "1"]
+
+
+def test_a_lazy_import_may_lead_a_later_call_to_a_listed_object(define):
+    late = f"import functools\nlazy from memos import X\n{CACHE}f(reads): return reads and len(X)"
+    body = "import late, memos\nlate.f(False)\nif n: memos.X.append(1)\nreturn late.f(True)"
+    module = define("", body, files={"late": late, "memos": "X = []"}, scratch=["memos.X"])
+    _, shop = opened(module, strict=False)
+    assert [shop.look(1), shop.step(0), shop.step(1)] == ["1", "0", "1"]
+
+
+def test_an_import_from_an_outer_package_may_lead_to_a_listed_object(define):
+    files = {
+        "outer/__init__": "",
+        "outer/memos": "X = []",
+        "outer/inner/__init__": (
+            f"import functools\n{CACHE}f():\n from ..memos import X\n return len(X)"
+        ),
+    }
+    top, body = "from outer import inner, memos", "if n: memos.X.append(1)\nreturn inner.f()"
+    _, shop = opened(define(top, body, files=files, scratch=["outer.memos.X"]), strict=False)
     assert [shop.look(1), shop.step(0), shop.step(1)] == ["1", "0", "1"]
 
 

@@ -55,7 +55,9 @@ def define(folder, top, body="pass", *, members="", name=None, version=0, files=
     build = folder / f"build_{next(NUMBERS)}"  # Python would take a quick edit for the same file.
     build.mkdir()
     for module, text in {**(files or {}), name: source}.items():
-        (build / f"{module}.py").write_text(dedent(text))
+        path = build / f"{module}.py"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(dedent(text))
         sys.modules.pop(module, None)
     sys.path.insert(0, str(build))  # conftest.py takes it out again.
     importlib.invalidate_caches()
