@@ -108,7 +108,7 @@ class UndeclaredShapes(dict[type, Shape | None]):
             self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls), traits.get(cls, 0))  # pyright: ignore
         self[FunctionType] = self._new(Kind.LEAF, None, (), self._check_code, Trait.STAYS_BARE)
         for cls in MethodType, BuiltinFunctionType:
-            self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
+            self[cls] = self._new(Kind.METHOD, cls, (self._item,), _check_method)
 
     def new_location(self) -> Shape:
         """Make the shape of an undeclared location, to which the caller may add a constraint."""
@@ -367,16 +367,23 @@ def _has_compiled_modules(package: str) -> bool:
     return any(file.endswith(tuple(EXTENSION_SUFFIXES)) for file in files)
 
 
-def method_parts(method: Any) -> tuple[object, str]:
+def _check_method(method: Any) -> None:
+    """Raise TypeError unless the running entry may store a bound method."""
+    method_parts(method, allows_next=RUNNING_ENTRY.rules.more_kinds_stored)
+
+
+def method_parts(method: Any, *, allows_next: bool = True) -> tuple[object, str]:
     """Return a bound method's object, and the name under which the method is found again. Raises
-    TypeError if the method cannot be stored."""
+    TypeError if the method cannot be stored. `allows_next` admits the `__next__` of a stored count,
+    whose writes are logged like those of any plain object."""
     owner, name = method.__self__, method.__name__
     is_built_in = type(method) is BuiltinFunctionType
     is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict, bytearray, *STAND_INS, *LOCKS)
     if owner is vars(random)["_inst"]:
         raise TypeError(f"random.{name} cannot be stored: store a function of yours that calls it")
     is_container_method = is_of_container or (is_built_in and isinstance(owner, dict))
-    if is_container_method and name not in READING_METHODS:
+    is_allowed = name in READING_METHODS or (allows_next and name == "__next__")
+    if is_container_method and not is_allowed:
         raise TypeError(
             f"the method {name} of a {owner.__class__.__name__} cannot be stored: store the "
             f"{owner.__class__.__name__}, and call the method on that"

@@ -441,6 +441,25 @@ def test_an_assigned_factory_cannot_lead_into_another_actor(keeps_it: bool) -> N
     assert run(fold, lambda box: box.content["a"], key="other") == ("[]" if keeps_it else "0")
 
 
+def number_from_the_count(box: Box) -> None:
+    box.content.append(defaultdict(box.content[0].__next__))
+
+
+def test_a_count_that_is_stored_already_can_become_a_factory() -> None:
+    fold = stored(lambda: [count(3)], strict=False)
+    run(fold, number_from_the_count)
+    run(fold, lambda box: box.content[1]["undone"], fails=True)
+    assert run(fold, lambda box: box.content[1]["a"]) == "3"
+    restart(fold)
+    assert run(fold, lambda box: (box.content[1]["b"], next(box.content[0]))) == "(4, 5)"
+
+
+def test_version_17_refuses_the_method_of_a_stored_count_as_it_did() -> None:
+    fold = stored(lambda: [count(3)], rules=17)
+    with pytest.raises(ActorFailed, match="the method __next__ of a count cannot be stored"):
+        run(fold, lambda box: box.content.append(box.content[0].__next__))
+
+
 def test_version_17_refuses_another_factory_and_a_special_method_as_it_did() -> None:
     fold = stored(lambda: defaultdict(list), rules=17)
     with pytest.raises(ActorFailed, match="cannot be set on a defaultdict in the state"):
