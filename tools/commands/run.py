@@ -468,13 +468,13 @@ def run(
     if not has_fix:
         with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
             (directory / FIX_RECORD_NAME).unlink()
+    if (caller or processes) and web is None and "web" not in config_file.tables:
+        option = "--caller" if caller else "--processes"
+        raise OperatorError(f"{option} is an option of the web server: add --web PORT.")
     if joins:
         cluster_election_ms = join_cluster(replica_config, join, replace, rejoin=rejoin)
         if options.election_ms is None:
             replica_config = evolve(replica_config, election_ms=cluster_election_ms)
-    if (caller or processes) and web is None and "web" not in config_file.tables:
-        option = "--caller" if caller else "--processes"
-        raise OperatorError(f"{option} is an option of the web server: add --web PORT.")
     if member and not cluster and not (directory / IDENTITY_NAME).exists():
         raise OperatorError(
             f"{directory} holds no replica yet, and --member lists the members of a new cluster: "
