@@ -241,7 +241,7 @@ class _Search:
         )
         yield type(cls)
         for scope in scopes:
-            names = (name for name in scope if has_library_base or str(name).startswith("__"))
+            names = (name for name in scope if has_library_base or _is_special(name))
             yield from self._members(scope, names)
 
     def _enter_function(self, function: FunctionType) -> Iterable[object]:
@@ -257,6 +257,10 @@ class _Search:
             yield from registry.values()
         scope = function.__globals__
         if not self._is_scope(scope):
+            # The methods that attrs generates find a field's factory, converter and validator in
+            # globals of their own.
+            if function.__code__.co_filename.startswith("<attrs generated"):
+                yield from map(scope.get, function.__code__.co_names)
             return
         names = {name for code in codes_in(function.__code__) for name in code.co_names}
         self._used_names |= names
@@ -295,6 +299,11 @@ class _Search:
 
     def _is_scope(self, attributes: dict[str, Any]) -> bool:
         return bool((self._number_of(attributes) or 0) & NAMESPACE)
+
+
+def _is_special(name: object) -> bool:
+    """Tell whether Python or `enum` may call a member of this name, which then occurs in no code."""
+    return str(name).startswith("__") or name == "_missing_"
 
 
 def _is_definition(name: str, value: object) -> bool:

@@ -121,6 +121,8 @@ READERS = {
     "constant": (*LIST, f"class K: pass\nC = K()\nC.x = X\n{CACHE}f(c): return len(c.x)", "f(C)"),
     "import": (*LIST, f"{CACHE}f():\n import host\n return len(host.X)", "f()"),
     "dispatch": (*LIST, f"g = functools.singledispatch(abs)\ng.register(int, lambda _: len(X))\n{CACHE}f(): return g(0)", "f()"),
+    "factory": (*LIST, f"import attrs\n@attrs.define\nclass K:\n n: int = attrs.Factory(lambda: len(X))\n{CACHE}f(): return K().n", "f()"),
+    "enum": (*LIST, f"import enum\nclass E(enum.Enum):\n A, B = 0, 1\n @classmethod\n def _missing_(cls, _): return cls(len(X))\n{CACHE}f(): return E(7).value", "f()"),
     "property": (*LIST, "class K:\n @functools.cached_property\n def p(self): return len(X)\nC = K()", "C.p"),
     "number": ("X = 0\n", "globals()['X'] = 1", ".X", f"{CACHE}f(): return X", "f()"),
     "whole module": ("X = 0\n", "globals()['X'] = 1", "host", f"{CACHE}f(): return X", "f()"),
