@@ -8,7 +8,7 @@ checks what it has written (declared/ and undeclared/), and the log is dropped.
 undo_log.c         the changes of the running transaction; start at undo_log.h
 tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
-tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
+tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter; the C logs a deque's writes
 tracked.py         the less common methods of containers, heapq, and `decimal`
 priority_queues.c  heapq for a list in the state
 set_pop.py         `pop` of a large set

@@ -4,9 +4,9 @@ and disappears only if the build declares that or an operator consents.
 A verdict depends on declarations, schemas and stored values, and never on source, bytecode or
 samples. Each replay computes it again, so changing one takes a new rule in protocol/rules.py.
 
-strict_judge.py     gives the verdict
+strict_judge.py     gives the verdict, and words the refusals of releases and rollbacks
 migration_rules.py  which migrations run, and which must have run
-refusals.py         the wording of a refusal
+refusals.py         the phrases that those refusals share
 build_pair.py       the two builds that are compared
 stored_classes.py   the schemas and the defaults of a build's classes
 inventory.py        every part of the state that holds an app's values

@@ -29,7 +29,7 @@ from enum import IntEnum
 from functools import cache
 from queue import LifoQueue, PriorityQueue, Queue
 from types import MemberDescriptorType, SimpleNamespace
-from typing import Any
+from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 import attrs
@@ -144,9 +144,8 @@ def why_not_plain(cls: type) -> str:
         if base.__basicsize__ > object.__basicsize__ and base not in (dict, SimpleNamespace):
             if issubclass(base, BaseException):
                 return "store its text, or the data that it is made from"
-            plain_base = {list: "UserList", str: "UserString"}.get(
-                base, "dict" if dict in base.__mro__ else ""
-            )
+            plain_bases: dict[object, str] = {list: "UserList", str: "UserString"}
+            plain_base = plain_bases.get(cast(object, base), "dict" if dict in base.__mro__ else "")
             alternative = f", or derive from {plain_base}" if plain_base else ""
             return (
                 f"keep the {base.__name__} in an attribute instead of deriving from it{alternative}"
