@@ -129,8 +129,9 @@ class Renames:
             is_reverted = former_had_new and not self.is_discarded(cls, new)
             if old in own_attributes and (is_older or is_reverted):
                 names[new] = old
-            elif is_older and (cls.__dictoffset__ or not former_had_new):
-                # The older class does not name the attribute, but may set it indirectly.
+            elif is_older and (not former_had_new or (is_reverted and cls.__dictoffset__)):
+                # The older class does not name the attribute, but may set it indirectly. If it has
+                # removed the attribute by its new name, the former name would hide that loss.
                 names.setdefault(new, old)
         return names
 

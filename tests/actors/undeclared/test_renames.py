@@ -115,6 +115,26 @@ def test_a_former_name_gets_the_values_back_unless_they_are_removed(build, remov
     assert fold.at(later.Shard, "a").amounts() == amounts
 
 
+def test_returning_to_a_build_that_removed_a_renamed_attribute_does_not_revive_it(build):
+    model = """
+        class CLASS:
+            NAME = 0
+            def __init__(self, amount):
+                self.NAME = amount
+    """
+    removing = build("class CLASS:\n    def __init__(self, amount): ...", removed=["Player.coins"])
+    fold = started(removing)
+    # This build reverts the removal, and so brings back the declaration of an earlier rename.
+    renaming = build(model, name="coins", renamed={"Player.gold": "coins"})
+    fold.upgrade(renaming.app)
+    fold.at(renaming.Shard, "a").join(7)
+    with pytest.raises(UpgradeRefused, match=r"Player\.coins is gone"):
+        fold.roll_back()
+    with pytest.warns(match=r"drops values: Player\.coins"):
+        fold.roll_back(drop_values=True)
+    assert [*map(vars, fold.actor(removing.Shard, "a").players)] == [{}, {}]
+
+
 def test_a_restart_does_not_rename_what_the_same_build_has_stored(build):
     model = """
         class CLASS:
