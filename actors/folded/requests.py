@@ -57,6 +57,8 @@ def request_slot(
             problem = f"the key has {len(encoded)} bytes, and {allowed} are allowed"
             raise _bad_request(f"{problem}: {KEY_REMEDY}")
         caller_bytes = caller.encode()
+        # Queries are not numbered, so `request` is always 1. Here `unanswered` is no count: it is
+        # the length of the caller's name, plus a flag which says that the name follows.
         type_, request, unanswered = SlotType.QUERY, 1, CALLER_FOLLOWS + len(caller_bytes)
         body += caller_bytes
     version = message_version(type(command))
@@ -72,8 +74,8 @@ def check_sendable(machine: Machine, slot: bytes, caller: str) -> None:
     if type_ != SlotType.QUERY:
         length += len(caller.encode())
     allowed = max(SMALL_FRAME_BYTES_MAX, machine.limits.message_bytes_max)
-    # Under the rule `messages_enlarged`, the machine itself refuses the request, in a client's
-    # words.
+    # Under the rule `messages_enlarged`, no check is needed here: the machine itself refuses the
+    # request, with the same error text that a client would give.
     if length > allowed and not machine.active_rules.messages_enlarged:
         problem = f"the request has {length} bytes, and {allowed} are allowed"
         raise _bad_request(f"{problem}: {REQUEST_REMEDY}")
@@ -81,5 +83,7 @@ def check_sendable(machine: Machine, slot: bytes, caller: str) -> None:
 
 def _bad_request(text: str) -> CommandFailed:
     error = failure_for(Status.BAD_REQUEST, text)
+    # A client's error has the log position at which the request failed. This request never reached
+    # the log, so its position is (0, 0). CommandFailed itself does not declare these attributes.
     vars(error).update(index=0, ordinal=0)
     return error

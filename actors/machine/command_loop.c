@@ -38,9 +38,11 @@ static int is_skipped(const struct execution *execution, PyObject *skips)
     return skipped;
 }
 
-/* A web server puts a *stamp* on a page's command, which says by which build it has judged the method to be exposed
- * to pages. Other commands have the stamp 0. A method that the active build has in `exposed` passes at once, and Python
- * decides about the others. */
+/* Return whether a release has taken this method away from web pages, or -1 with an exception.
+ *
+ * A web server puts a *stamp* on a page's command. The stamp names the build in which the server has found the method
+ * to be exposed to pages. Other commands have the stamp 0. A method that the active build has in `exposed` passes at
+ * once, and Python decides about the others. */
 int is_withdrawn(const struct command_loop *self, uint16_t message_id, uint32_t stamp)
 {
     if (!message_id || !stamp || !self->executor)
@@ -108,6 +110,7 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     return run(self, execution);
 }
 
+/* Point the execution at the command's key and body, which follow the slot's header, and take the command. */
 static int apply_command(struct command_loop *self, struct execution *execution, const struct command *command,
                          const uint8_t *slot, PyObject *skips)
 {
@@ -364,6 +367,7 @@ static int add_refusals(struct command_loop *self, PyObject *refusals)
     return 1;
 }
 
+/* Keep the buffer of the three words that name what runs: the entry's index, the ordinal and the message id. */
 static int add_position(struct command_loop *self, PyObject *position)
 {
     if (PyObject_GetBuffer(position, &self->position, PyBUF_WRITABLE | PyBUF_C_CONTIGUOUS) < 0)

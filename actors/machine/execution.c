@@ -274,6 +274,7 @@ static int commit(struct command_loop *self, const struct execution *execution)
     Py_ssize_t count = PyList_Size(self->outputs);
     for (Py_ssize_t at = 0; at < count; at++) {
         PyObject *audience, *output = PyList_GetItem(self->outputs, at);
+        /* One output that is neither an event nor a timer leaves the whole list to Python. */
         if (!event_in(output, &audience) && !(transaction && is_timer_output(transaction, output))) {
             PyObject *new_none = PyObject_CallFunctionObjArgs(self->commit, NULL);
             Py_XDECREF(new_none);
@@ -502,6 +503,7 @@ int run(struct command_loop *self, const struct execution *execution)
     int is_current_command = target && target->route && !target->route->is_query && target->version == command->version;
     if (!is_current_command || self->slow || execution->body_bytes > ARGUMENTS_BYTES_MAX)
         return run_command_in_python(self, execution);
+    /* If C cannot admit the caller to a guarded method, Python decides, and words any refusal. */
     if (target->guard && !may_admit(target, execution))
         return run_command_in_python(self, execution);
     uint64_t *position = self->position.buf;

@@ -149,9 +149,9 @@ class Machine:
         self.seed = seed
         self.state = state or writer.empty(self.limits)
         self.refused_name = self.state.withdrawn_build if self.state.build_refusal else ""
-        """The last build that an entry named, if it could not load the state."""
+        """The name of the last build that an entry named, if it was refused; otherwise empty."""
         self.refused_build = self.state.build_refusal
-        """Why that build could not load the state."""
+        """The reason for that refusal. Despite the name, this is a text and not a build."""
         self.unsettled: list[quarantines.QuarantineRecord] = []
         """What the leader has to put into the log after this entry (quarantines.py)."""
         self.fired: list[Timer] = []
@@ -181,8 +181,8 @@ class Machine:
         self.failures, self.drops = self._observers.failures, self._observers.drops
         self._counts = SharedCounts()
         self._job_steps = RecentSteps()
-        self._is_watched = strict
-        self._checks_calls: bool | None = None
+        self._is_watched = strict  # Strict mode adds the slow checks that tests use.
+        self._checks_calls: bool | None = None  # Set by `check_calls`; None follows the log.
         self.load = load
         self.renew_executor(indexes=indexes)
 
@@ -343,6 +343,7 @@ class Machine:
         state = self.state
         self._executor.begin_entry(state.index, state.time_ns)
         numbers = state.index, state.time_ns, state.jumps_ns, state.digest
+        # C gets the holds and the running jobs, which it looks at after each entry.
         holds, jobs = state.streams.holds, state.jobs.running
         self._commands.apply_entries(
             source, self, state, holds, jobs, self._cursor.skips or None, kept, is_done, numbers

@@ -67,6 +67,8 @@ static int64_t deadline_after(const struct transaction *self, PyObject *name, Py
 static int64_t deadline_at(const struct transaction *self, PyObject *name, PyObject *time)
 {
     PyObject *cause = *context_slot(self, self->timers.cause_at);
+    /* The context's cause says what has led to the running handler. Anything but None or a str, such as the `Timer`
+     * whose handler is running, may have to be handed on to the new timer. */
     int must_pass_on_cause = cause != Py_None && !PyUnicode_CheckExact(cause);
     if (self->timers.is_witnessed || must_pass_on_cause || time == Py_None)
         return -1;
@@ -131,6 +133,7 @@ int64_t next_timer_id(const struct transaction *self)
     int64_t first_id = first_timer_id(self), next_id = read_counter(self->timers.all, self->timers.next_id_at);
     if (first_id < 0 || next_id < 0 || next_id == INT64_MAX)
         return -1;
+    /* The counter is ahead of `first_id` if this command has set a timer already. */
     return next_id > first_id ? next_id : first_id;
 }
 
@@ -155,6 +158,8 @@ static int add_timer_output(struct transaction *self, struct buffered_timer time
     memcpy(room, &timer, sizeof timer);
     memcpy(room + sizeof timer, PyBytes_AsString(key), key_bytes);
     memcpy(room + sizeof timer + key_bytes, body, body_bytes);
+    /* Keep the record in the buffer only if Python need not see it: no earlier output is in the list, nobody witnesses
+     * timers, and context.py will not search the outputs for a cancellation that makes room. */
     if (!Py_SIZE(self->outputs) && !self->timers.is_witnessed && is_below_limit(self)) {
         fifo_grow(&self->buffered, slot_padded(timer.head.length));
         return 1;

@@ -122,8 +122,9 @@ class TransactionContext(Context):
     _indexes: dict[int, dict[str, _native.Index]] = field(kw_only=True, alias="indexes")
     _lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
     _posting: set[int] = field(init=False)
-    """The actor types to which posts may return."""
+    """The actor types to which an undelivered *post*, a command for another cluster, may return."""
     _scan_max: int = field(default=SCAN_MAX, init=False)
+    """The most actors that a lookup may scan."""
     _reads: set[object] | None = field(default=None, init=False)
     """If reads are recorded, this set gets (actor type id, key) of each actor that a query reaches,
     and (actor type id, None) for a lookup."""
@@ -187,6 +188,7 @@ class TransactionContext(Context):
             self._check_handler("rng")
         count = self._uuid_count if position == self._uuid_position else 0
         has_rng = position == self._rng_position
+        # `count` is how many UUIDs this command has drawn so far, so each gets another number.
         if key := self._state.uuid_key:
             number = secret_uuid(key, index, ordinal, count)
         elif self._given_uuids:
@@ -265,6 +267,7 @@ class TransactionContext(Context):
         Context.cancel_job(self, id)
 
     def _cancellations(self) -> Cancellations:
+        """Return the checks for what the running actor cancels (cancellations.py)."""
         assert self._actor is not None
         return Cancellations(self._app, self._state, self._outputs, (self._actor.id, self._key))
 
@@ -405,6 +408,7 @@ class TransactionContext(Context):
         return len(self._outputs) + _native.buffered_outputs()
 
     def _put(self, output: Output) -> None:
+        """Add an output, or raise if the command has reached its limit of outputs."""
         outputs = self._outputs
         if len(outputs) + _native.buffered_outputs() >= self._limits.outputs_per_command_max:
             self._check_room()
@@ -509,6 +513,7 @@ class TransactionContext(Context):
             self._reads.add((actor.id, key))
 
     def _is_gone(self, actor: ActorType, key: bytes) -> None:
+        """Raise for the use of an actor that is no longer in the state."""
         raise ContextMisuse(
             f"{_named(actor, key)} was deleted, or its creation was rolled back: get it again with `at`"
         )
@@ -517,6 +522,7 @@ class TransactionContext(Context):
         raise Rejected(f"{_named(actor, key)} already exists")
 
     def _missing(self, cls: type, key: Key) -> MissingActor:
+        """Return the stand-in for an actor that does not exist."""
         # Asking notes the read, so that a live query runs again once the actor is created.
         _native.actor_exists(cls, key)
         return MissingActor(cls, key)
@@ -655,6 +661,8 @@ class TransactionContext(Context):
     _store_defaults = staticmethod(lost_writes.store_defaults)
 
     def _refuse_unsent(self, message: object, code: CodeType | None, line: int) -> None:
+        """Fail the handler for a message that it has built but never sent. `code` and `line` say
+        where the message was built, if that is known."""
         raise unsent_error(message, (code.co_filename, line) if code else self._handler())
 
     def _keep_fields(
@@ -723,6 +731,7 @@ class TransactionContext(Context):
         raise LimitExceeded(self._with_remedy(problem, DEPTH_REMEDY))
 
     def _deep_calls(self) -> None:
+        """Warn that the nested calls have passed half of their limit."""
         limit = _native.CALL_DEPTH_MAX
         near_limit("nested calls", limit // 2 + 1, limit, DEPTH_REMEDY)
 

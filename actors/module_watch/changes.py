@@ -46,7 +46,8 @@ class Saved(IntEnum):
 
 
 class Write(NamedTuple):
-    """A write that `App(scratch=...)` does not cover."""
+    """A write to an object of the app's modules. Writes to the memos and buffers that the app lists
+    in `App(scratch=...)` are not among these."""
 
     saved: int
     """A `Saved`."""
@@ -132,8 +133,12 @@ def _are_same(old: Any, new: Any) -> bool:
 
 
 def _is_same(old: Any, new: Any) -> bool:
-    """Return whether two objects are identical, or are equal values. An equal value is no change,
-    since a `__post_init__` may compute it again for a constant that is stored."""
+    """Return whether two objects are identical, or are equal values.
+
+    Writing an equal value is no change. Say that a handler stores a module's constant in an actor.
+    The constant's `__post_init__` may then run again, and assign each field that it computes a new
+    object with the same value.
+    """
     if old is new:
         return True
     cls = type(old)
@@ -158,7 +163,9 @@ def content_of(subject: Any) -> Any:
     the object's memory directly, and None if nothing can restore the object."""
     if isinstance(subject, OrderedDict):  # The copy has keys and values in turn.
         return [part for item in OrderedDict.items(subject) for part in item]
-    if isinstance(subject, set):  # Unlike a loop, this lists the members without sorting them.
+    # For determinism, leftfold makes a handler's loops over a set go in sorted order. Asking the
+    # garbage collector for the members avoids that sort.
+    if isinstance(subject, set):
         return gc.get_referents(set(subject))
     if isinstance(subject, list):
         return list.copy(subject)
@@ -175,7 +182,11 @@ def content_of(subject: Any) -> Any:
 
 def has_changed(subject: Any, content: Any) -> bool:
     """Tell whether an object whose memory has changed also differs from its former content, which
-    `content_of` has copied. Only a container or a cell can hold the same in other memory."""
+    `content_of` has copied.
+
+    A container or a cell may have other bytes and still the same content, as a list does after an
+    append and a pop. So its content is compared. Any other object counts as changed.
+    """
     if content is None or content is True or type(content) is bytes:
         return True
     if isinstance(subject, set):

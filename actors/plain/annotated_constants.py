@@ -124,6 +124,7 @@ def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
     """Return whether a module assigns the attribute.
 
     An assignment through `self` counts in the classes named in `family`, and in their subclasses.
+    It also counts in a function outside any class, since that `self` could be of any class.
     An assignment through another local variable counts only for a name in capitals: a name such as
     `fee` probably belongs to some other class.
     """
@@ -139,6 +140,8 @@ def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
                     if owner in family or not owner:
                         return True
                 case ast.Attribute(holder, attr, ast.Store()) if attr == name and name.isupper():
+                    # The holder may be an actor if it is a local variable, or any expression other
+                    # than a bare name, as in `actors[0].FEE = ...`.
                     if not isinstance(holder, ast.Name) or holder.id in _variables_of(function):
                         return True
                 case _:

@@ -502,6 +502,8 @@ class Activation:
             rules=request.rules,
             is_same_build=self._is_same_build(),
         )
+        # A build consists of code and data files. `has_other_data` means that only the files
+        # differ.
         has_other_data = self.old_record and request.record.differs_only_in_data(self.old_record)
         if has_other_data or not switch.is_same_build:
             if has_other_data and request.rules.previous_code_kept:
@@ -535,6 +537,7 @@ class Activation:
             state.previous_build, state.previous_code = switch.old_build, last_other_code
 
     def _is_same_build(self) -> bool:
+        """Return whether the entry names the active build, under any of that build's names."""
         if self.old_record is None:
             return False
         record = self.request.record
@@ -572,6 +575,7 @@ class Activation:
         _note_refusal(self.machine, request.record, reason, is_rollout=not request.withdrawn)
 
     def _reload_old_build(self) -> None:
+        """Undo what the transfer has done so far, and load the old build's modules again."""
         machine = self.machine
         assert machine.load is not None, "only a build that was loaded can be refused"
         if self.transfer is not None:

@@ -411,6 +411,8 @@ class Arguments:
         yield "small", self._smallness, lambda: cls(rng.choice((1, 1, 2, 2, 3)))
         yield "plenty", 0.5, lambda: cls(10 ** rng.randint(3, 5))
         yield "uneven", 1, lambda: cls(rng.randint(1, 10 ** rng.randint(2, 4)))
+        # The handler's integer constants serve for any type of number, besides those of its own
+        # type.
         if (
             constants := constants_by_type[int]
             if cls is int
@@ -500,6 +502,8 @@ class Arguments:
         weights: list[float] = []
         for source, weight, values in sources:
             tally = tallies[source]
+            # The source's successes, divided by those that an average source would have had in as
+            # many tries. Adding 1 to both gives an untried source the advantage 1.
             advantage = (tally.successes + 1) / (tally.tries * rate + 1)
             weights.append(weight * advantage**1.5 if values else 0)
         ((source, _, values),) = rng.choices(sources, weights)

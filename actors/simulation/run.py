@@ -1,15 +1,25 @@
-"""`Run`: one history as it is taken, the actors that it has touched, and the ids that it has produced.
+"""Takes the steps of one simulated history, and records what each step has done.
 
-An *id* is a value that could be a key: in a reply, in an event, as the key of a new actor, or new
-in an actor's fields. Many depend on the position in the log, as `context.uuid()` does. So each step
-remembers its ids, and when it is taken again in another history, renaming.py says what has become
-of them.
+The simulator searches for bugs by trying *histories*, which are sequences of *steps* such as a
+command or a pause (steps.py). A `Run` takes the steps on a `Trial`, which is a `Scenario` (an App
+in one process, with its invariants) that leaves out the slow checks.
 
-A run also keeps a description of each actor (survey.py), and records which actors each step has
-read and written. From that record, landmarks.py finds the steps that a later step depends on.
+A run keeps a `Description` of each actor (survey.py). Its `content` stands for the actor's exact
+fields, timers and effects. Its `facts` are a coarse summary, such as "the balance is 0", and some
+of them change with the time alone, as when a due date passes. For each step, the run works out four
+groups of actors, from which landmarks.py finds the steps that a later step depends on:
 
-A *history* is a sequence of simulated steps (steps.py). A `Run` takes them on a `Trial`, which is a
-`Scenario` (an App in one process, with its invariants) that leaves out the slow checks.
+- `changed`: those that the step's handlers have *reached*. The name is the machine's, and means
+  only that they may have changed.
+- `touched`: the reached actors, and those whose facts have changed with the time.
+- `written`: those whose content really differs afterwards.
+- `read`: those on which the outcome may depend: the touched ones, and those that a command names.
+
+A run also collects the *ids* that a step produces, which are the values that could be an actor's
+key. It finds them in the reply, in the events, in the keys of new actors, and among the new values
+in actors' fields. Many ids depend on the position in the log, as `context.uuid()` does. So each
+step remembers its ids, and when it is taken again in another history, renaming.py says what has
+become of them.
 
 An actor is identified in two forms. The machine uses a pair of a type id and an encoded key. The
 search uses an `Address`, which is the class's name and the decoded key. `address_of` converts.
@@ -99,7 +109,8 @@ class Trial(steps.BoundedScenario):
     lines: AbstractContextManager[None] = nullcontext()
     """The context in which each entry runs: a `Lines` that traces the handlers, or nothing."""
     changed: set[tuple[int, bytes]] | None = None
-    """The actors that the entries touch. They are collected only once this is a set."""
+    """The set to which `apply` adds the actors that handlers reach, or None to collect nothing.
+    `Run.take` puts an empty set here before each step."""
     checks_invariants = True
     checked_ns = -1
     """The log time of the last check of the invariants; -1 if the current step has had none."""
@@ -108,8 +119,12 @@ class Trial(steps.BoundedScenario):
     context."""
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
+        """Apply one entry, and return its outputs. If it has reached any actors, forget the cached
+        lookups of their classes, and during a step also check the invariants."""
         changed: set[tuple[int, bytes]] = set()
         self.machine.observe(changed=changed)
+        # `Folded` is the base of `Scenario`. This bypasses `Scenario.apply`, which would take
+        # checkpoints, and check the invariants after every entry.
         egress = Folded.apply(self, kind, body)
         _, lookups = self._cached
         for type_id, _ in changed:
@@ -178,7 +193,7 @@ class Run:
         """The actors on which the outcome of the last step may depend, even if the step was
         refused."""
         self.touched: list[Address] = []
-        """The actors that the last step has reached."""
+        """The actors that the last step has reached, or whose facts have changed with the time."""
         self.former: dict[Address, Description] = {}
         """What each of the reached actors was like before the step."""
         self.actors: dict[str, dict[Key, Description]] = {}
@@ -188,7 +203,7 @@ class Run:
         self._stored: set[Key] = set()
         """The scalars that any actor has held so far, to tell which ones are new."""
         self.written: list[Address] = []
-        """The actors that the last step has changed."""
+        """The actors whose fields, timers or effects the last step has changed."""
         self._survey(set(), self._outdated())
 
     def take(self, step: Step, *, is_checked: bool = True, is_traced: bool = True) -> None:
@@ -212,6 +227,7 @@ class Run:
         self.written = []
         events_count = len(scenario.events)
         jobs_count = self._jobs_count()
+        # Both names are one set, which `Trial.apply` fills while the step runs.
         changed = scenario.changed = set[tuple[int, bytes]]()
         # Only the trace function can stop a handler that never ends.
         is_traced = is_traced or self.surveyor.code.may_never_end
@@ -233,6 +249,8 @@ class Run:
             # changing a field.
             if not is_query:
                 changed.add((actor.id, actor.encode_key(step.key)))
+        # `Trial.check_invariants` sets `checked_ns` to the log time. So the two differ if this step
+        # has had no check yet, or if time has passed since its last one.
         if not is_query and scenario.checked_ns != scenario.time_ns:
             scenario.check_invariants()
 
@@ -268,11 +286,15 @@ class Run:
         actor holds. The machine does not report the actors that a handler only tests with
         `exists`."""
         route = self.setup.route_of(step)
+        # `code` is an analysis of the handler (app_code.py). `code.names` has the names that it
+        # mentions, and `code.keys` its constant keys by class, such as "main" in `Bank.at("main")`.
         code = self.surveyor.code.of_route(route)
         named = [(route.actor.name, step.key)]
         if classes := [name for name in self.actors if name in code.names]:
             ids = [step.key, step.caller, *ids_in(step.message)]
-            held = self.described(route.actor.name, step.key).roles  # Each scalar in the actor.
+            # `roles` maps each scalar in the actor to the places that hold it. Only its keys
+            # matter.
+            held = self.described(route.actor.name, step.key).roles
             ids += (id for id in held if type(id) in (str, UUID))
             for name in classes:
                 keys = (*ids, *code.keys.get(name, ()))
@@ -370,12 +392,13 @@ class Run:
                 if before is ABSENT:
                     ids.append((name, key))
                 else:
+                    # Carry over the counts of how often this actor has got each command.
                     after.repeats = before.repeats
             if was_reached or (before is not ABSENT and before.facts != after.facts):
                 self.touched.append(address)
             if before.content != after.content:
                 self.written.append(address)
-                # The keys of `roles` are all scalars in the actor.
+                # Looping over `roles` yields every scalar that the actor holds.
                 new_values = [value for value in after.roles if value not in self._stored]
                 ids += (("field", value) for value in new_values if _is_unguessable(value))
                 self._stored.update(new_values)

@@ -40,6 +40,8 @@ struct request *new_request(struct span key, struct span body, PyObject *key_typ
     memcpy(request->content, key.bytes, (size_t)key.length);
     memcpy(request->content + key.length, body.bytes, (size_t)body.length);
     request->key_type = Py_NewRef(key_type ? key_type : empty_string);
+    /* Both are texts. `reason` says why the request was last rejected, and `full` says the same if the cause was a full
+     * disk or full memory. */
     request->reason = Py_NewRef(empty_string);
     request->full = Py_NewRef(empty_string);
     request->deadline_s = INFINITY;
@@ -142,7 +144,7 @@ static PyObject *new_decoded_by(PyObject *decode, int is_boxed, const uint8_t *b
 }
 
 /* Decode a body with the reader for its message id. Leave it to Python if there is no reader, if the body has another
- * version, or if it has a field that the reader's outline, the names that the class knows, does not list. */
+ * version, or if it has an unknown field. The reader's *outline* lists the names of the fields that its class knows. */
 PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length)
 {
     /* The key None holds the reader for all other ids. A reader that is None means that the body decodes as None. */
@@ -229,6 +231,8 @@ static int take_first_reply(PyObject *requests, PyObject *popleft, PyObject *out
     PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
     struct request *request = first ? as_request(first) : NULL;
     int is_rejected;
+    /* `recording` is set if the call is traced, or is written to the client's history of calls (history.py). Python has
+     * to report the outcome there. Testing only for NULL is safe: a None just takes the slow path. */
     int is_fast_path = request && request->reply && !request->error && !request->recording;
     PyObject *outcome = is_fast_path ? new_outcome(request, &is_rejected) : NULL;
     if (outcome && PyList_Append(outcomes, outcome) == 0)
@@ -422,6 +426,7 @@ static PyObject *request_settle(struct request *self, void *Py_UNUSED(closure))
 
 static PyObject *request_is_ready(struct request *self, void *Py_UNUSED(closure))
 {
+    /* `recording` is NULL until Python assigns it. Both NULL and None mean that the call is not traced or recorded. */
     int is_recorded = self->recording && self->recording != Py_None;
     return Py_NewRef(self->settled && !is_recorded ? Py_True : Py_False);
 }
@@ -445,10 +450,10 @@ static PyMemberDef members[] = {
     MEMBER(key_type, T_OBJECT_EX, 0),
     MEMBER(is_query, T_BOOL, READONLY),
     MEMBER(in_flight, T_BOOL, 0),
-    MEMBER(raw, T_BOOL, 0),
-    MEMBER(filler, T_BOOL, 0),
-    MEMBER(exposed, T_BOOL, 0),
-    MEMBER(pinned, T_BOOL, 0),
+    MEMBER(raw, T_BOOL, 0), /* the session's own request; `settle` gets any reply */
+    MEMBER(filler, T_BOOL, 0), /* it only uses up a request number */
+    MEMBER(exposed, T_BOOL, 0), /* it may be in a log, so its number must not be reused */
+    MEMBER(pinned, T_BOOL, 0), /* its caller knows its number, and has stopped waiting */
     MEMBER(reason, T_OBJECT_EX, 0),
     MEMBER(full, T_OBJECT_EX, 0),
     MEMBER(call, T_OBJECT, 0),

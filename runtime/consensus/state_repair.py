@@ -41,6 +41,8 @@ PEER_TIMEOUT_NS = 10_000_000_000
 SOURCE_SILENT_NS = 2_000_000_000
 """After this time without a part, the transfer starts again with any peer."""
 TRANSFER_RETRY_NS = 1_000_000_000
+"""The time between attempts to hand over the leadership. This is Raft's leadership transfer, and
+not the transfer of the snapshot."""
 PART_LATE_NS = SOURCE_SILENT_NS // 2
 READS_MAX = 128
 """The most parts that the journal may be reading for peers. It can queue twice as many requests,
@@ -101,8 +103,11 @@ class StateRepair:
     # The replica whose state is wrong
 
     def begin(self, now_ns: int) -> None:
-        """Begin to ask the peers for a snapshot, now that no later entry can explain the
-        difference. Raise OperatorError if there is no peer."""
+        """Begin to ask the peers for a snapshot. Raise OperatorError if there is no peer.
+
+        This is called only once the replica has caught up. Until then, a later entry could still
+        clear the verdict: one that quarantines the actor at fault starts the checksums afresh.
+        """
         if self.through:
             return
         if self.raft.membership.members <= {self.raft.id}:
@@ -153,6 +158,7 @@ class StateRepair:
             self._ask_after(part)
             return
         self._asked_bytes = 0
+        # `offers` has an entry for each connected peer.
         for peer in self.peers.offers:
             self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, 0))
 

@@ -1,9 +1,8 @@
 """The message by which a replica that has started learns how far it must catch up.
 
-links    ReadIndex    follower → leader, and back    a request or its reply
-
-The message travels on the *links*, the connections between replicas.
-runtime/consensus/leader_commit.py sends and answers it.
+A follower sends a `ReadIndex` to the leader as a request, and the leader sends one back as the
+reply. Both travel on the *links*, the connections between replicas.
+runtime/consensus/leader_commit.py sends and answers them.
 """
 
 from attrs import frozen

@@ -1,9 +1,8 @@
-"""What a restart would have to repeat, and what a snapshot costs. Logic writes these words in the
-counters file (runtime/logic/snapshots.py), and consensus schedules snapshots by them. None of this
-is replicated.
+"""Five counters that say what a restart would have to repeat, and what a snapshot costs.
 
-*Logic* is the process that applies committed log entries to the actors. *Consensus* is the process
-that runs Raft.
+Each counter is a *word*, a 64-bit integer in the shared counters file. *Logic*, the process that
+applies committed log entries to the actors, writes them (runtime/logic/snapshots.py). *Consensus*,
+the process that runs Raft, schedules snapshots by them. None of this is replicated.
 """
 
 COST_WORDS = 5

@@ -20,6 +20,8 @@ class ReadAhead:
     """The events of the last read that have not been taken yet."""
 
     _after: Position | None = field(default=None, init=False)
+    """The position of the last event that `take_batch` has handed out, which the buffered events
+    follow. It is None before the first batch, and after an empty one."""
     _events: deque[RawEvent] = field(factory=deque[RawEvent], init=False)
 
     def has_events_after(self, position: Position) -> bool:

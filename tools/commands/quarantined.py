@@ -64,6 +64,7 @@ def quarantined(
         if key is not None:
             rows = _with_key(rows, key) or _with_key(rows, _as_listed(key))
         if release or delete:
+            # Refuse if no actor matches, or if releasing one would leave the replicas different.
             _check(rows, may_differ=delete or force)
             count = sum(_release(client, row, delete) for row in rows)
             verb = "deleted" if delete else "released"

@@ -1,7 +1,9 @@
 """`leftfold streams`: show the progress of exports and imports; release a hold; forget a source.
 
-A *hold* makes the cluster keep the events, or the *posts* to another cluster, that one exporter has
-not written yet. A *source* is the cluster's record of how far one import has come.
+An exporter writes the cluster's events, or its *posts*, to another system. A post is a message for
+another cluster, which the help below calls a cross-shard message. A *hold* makes the cluster keep
+whatever one exporter has not written yet. A *source* is the cluster's record of how far one import
+has come.
 """
 
 import json as json_module
@@ -89,6 +91,7 @@ def streams(
     lines = overview_lines(overview | {"effects": 0})  # Effects are not this command's concern.
     print("\n".join(lines) or "There are no holds and no sources.")
     for name, source in sources.items():
+        # The overview has already shown the last dead letter, so a single one needs no list.
         if len(source.dead_letters) > 1:
             print(f"dead letters from {name!r}:")
             for letter in source.dead_letters:

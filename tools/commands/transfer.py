@@ -46,8 +46,11 @@ def transfer(
 
 
 def _outcome(addresses: list[Address], target: int, term: int) -> dict[str, Any]:
-    """The leader's member list, once the transfer that began in `term` has succeeded or failed. The
-    old leader keeps leading until the target has caught up and stored its vote."""
+    """Wait until the transfer that began in `term` has succeeded or failed. Return the leader's
+    description of the cluster then, which has the keys "leader", "term" and "members".
+
+    The old leader keeps leading until the target has caught up and stored its vote.
+    """
     began_s = time.monotonic()
     while True:
         _, listed = find_leader(addresses)

@@ -34,7 +34,11 @@ def history_status(replica: Path) -> dict[str, int] | None:
 
 
 def past_lines(history: dict[str, int] | None, kept: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield the results of `history_status` and `kept_status` as lines for people."""
+    """Yield the results of `history_status` and `kept_status` as lines for people.
+
+    `kept` describes the *kept states*: the copies of the state that a replica keeps from just
+    before each recent release (kept_record.py).
+    """
     if history is not None:
         first, size_mib = history["first_index"], history["bytes"] / MIB
         reach = "complete, from" if first == 1 else f"back to entry {first},"

@@ -65,7 +65,8 @@ class Session:
             connection = psycopg.connect(
                 target.url.encoded,
                 autocommit=True,
-                prepare_threshold=None,  # A release changes the tables.
+                # Prepare no statements: a release changes the tables, which makes them stale.
+                prepare_threshold=None,
                 client_encoding="utf8",
                 target_session_attrs=target.url.parameter("target_session_attrs") or "primary",
                 fallback_application_name="leftfold mirror",

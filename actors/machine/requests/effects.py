@@ -110,6 +110,8 @@ class Effects:
     def ready(self, request: requests.ReadyEffects) -> requests.Keys:
         """The effects that a worker should lease next."""
         rules = self.executor.rules
+        # The errors by which `Offers` recognizes an effect whose workers die. Under newer rules, a
+        # single ended lease is not enough.
         death_errors = (LEASES_ENDED, DIED_ALONE) if rules.repeated_deaths_noted else DEATHS
         return Offers(self.app, self.state, rules, death_errors).answer(request)
 
@@ -179,6 +181,8 @@ class Effects:
             if timer.id in self.state.timers.parked:
                 continue
             end_ns = self.state.time_ns + GRACE_NS
+            # Restore a lease that has ended, or extend one that would end sooner. None is
+            # shortened.
             if effect.phase is not RUNNING or timer.deadline_ns < end_ns:
                 self._store(timer, evolve(effect, phase=RUNNING), end_ns)
                 changed = True
@@ -246,6 +250,8 @@ class Effects:
             deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             self._store(timer, effect, deadline_ns)
         else:
+            # The report is about the latest attempt, whose lease has ended meanwhile. Its error
+            # tells an operator more than the note that the worker was silent.
             has_missed_lease = effect.attempts == request.attempt and effect.last_error in DEATHS
             if has_missed_lease and self.executor.context._rules.late_errors_kept:  # pyright: ignore[reportPrivateUsage]
                 self._keep_error(timer, evolve(effect, last_error=error))

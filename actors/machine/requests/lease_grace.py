@@ -5,8 +5,10 @@ waiting. So the timer of an effect whose result may be on the way is put off unt
 has passed. That period begins with an election, or with such a timer that fires late, which shows a
 stall.
 
-Lateness alone does not keep a dead worker's lease: a timer that was put off to the end of the latest
-grace period fires, however late it is then.
+A worker that runs an effect holds a *lease* on it, which ends when the effect's timer fires. If
+every late timer were put off, a cluster that is always late would never end the lease of a dead
+worker. So a timer that was already put off to the end of the latest grace period fires, however
+late it is then.
 """
 
 from ...app import App
@@ -42,11 +44,15 @@ def put_off(state: State, deadline_ns: int, grace_ns: int, *, allows_backlog: bo
     now_ns = state.time_ns
     end_ns = state.resumed_ns + grace_ns
     is_late = now_ns - deadline_ns > STALL_NS
+    # A timer that fell due after the latest grace period is late: a new stall, so a new period.
     if is_late and deadline_ns > end_ns:
         state.resumed_ns = now_ns
         return now_ns + grace_ns
+    # The grace period is still running.
     if now_ns < end_ns:
         return end_ns
     if is_late and deadline_ns < end_ns and allows_backlog:
         return now_ns + grace_ns
+    # The timer fires. That includes a late one with `deadline_ns == end_ns`, which both tests of
+    # lateness above leave out: it has had its grace period.
     return None

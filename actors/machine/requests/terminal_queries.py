@@ -102,6 +102,7 @@ class TerminalQueries:
         functions = {
             _short_name(route): route for route in self._routes() if route.actor.is_keyless
         }
+        # If a class and a function have the same name, the first word means the class.
         if first in functions and first not in self._actors():
             return _prepared(functions[first], NO_KEY, rest, request)
         if not first:
@@ -338,6 +339,8 @@ def _fields(cls: type) -> dict[str, inspect.Field]:
 
 
 def _reply_type(cls: type | None) -> inspect.Type:
+    """Return the type that an operator sees for a reply class. A *boxed* reply only wraps a
+    method's plain return value, so it is shown as that value."""
     if cls is None:
         return inspect.NoneType()
     return _fields(cls)["value"].type if is_boxed(cls) else inspect.type_info(cls)
@@ -352,6 +355,7 @@ def _prepared(
     command = EncodedCommand(key_type, key, route.message_id, route.versions.current, b"")
     is_query = method.kind == "query"
     call = requests.PreparedCall(command, method.name, is_query, method.internal, arguments)
+    # The sender has offered to build pydantic's models itself, so the arguments stay as text.
     if request.builds_models and pydantic_classes(route.message):
         return call
     return _built(call, route)
@@ -400,6 +404,8 @@ def _values_of(route: Route, arguments: list[str]) -> dict[str, Any]:
 
 
 def _body_of(route: Route, values: dict[str, Any]) -> bytes:
+    """Encode the arguments as a message's body. If the class needs its constructor, build the
+    message first, so that its validators run. Raises Rejected."""
     constructor = constructor_of(route.message)
     if constructor is None or not needs_constructors(route.message):
         return encode(values)  # A message is a map of its fields, and those left out have defaults.

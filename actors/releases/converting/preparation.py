@@ -207,6 +207,7 @@ class Copy:
         if budget > 0:
             last = next(reversed(self.instances), None)
             budget -= self._convert(_native.keys_after(self.source, last, budget), budget)
+        # Changed actors are converted again only once every actor has been copied.
         if budget > 0 and len(self.instances) == len(self.source):
             budget -= self._convert(list(islice(self.changed, budget)), budget)
         # Any budget that remains goes to the early copies of huge actors.
@@ -217,6 +218,7 @@ class Copy:
         return budget
 
     def _delete(self, keys: list[bytes]) -> int:
+        """Remove these actors from the copy, and return the cost, which is one for each."""
         self._unindex(keys)
         self._forget_findings(keys)
         for key in keys:
@@ -530,6 +532,7 @@ class Preparation:
             raise errors[0]
 
     def _check_indexes(self, id: int) -> None:
+        """Raise if this type's copy is complete, and breaks a unique index."""
         copy = self.copies[id]
         if not copy.backlog and (duplicates := copy.duplicates()):
             # Building the index of only these actors raises the error that the switch would.

@@ -144,6 +144,8 @@ class StrictJudge:
             declared = Declarations.of(builds.removed, new_actor.versions, old_actor.version)
             graph_check = GraphCheck(old_actor, new_actor, declared, builds.new_classes.schema)
             is_changed = id in builds.changed["actor"] or key_check or graph_check.is_needed
+            # A class whose schema is the same may still load its values differently. Either way,
+            # the check is kept only if it has something to test or to convert.
             if is_changed or builds.may_load_differently("actor", id):
                 change = builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
@@ -310,6 +312,8 @@ class StrictJudge:
         raise refusal_for(obstacles, faults, self._removal_cautions, going_back=options)
 
     def _consent_covers(self, obstacles: list[Obstacle]) -> bool:
+        """Return whether the operator's consent lifts all of these obstacles. That is also true if
+        there are none."""
         return all(self.may_drop and each.can_be_dropped for each in obstacles)
 
     def _is_tolerable(self, problem: Problem) -> bool:
@@ -360,6 +364,8 @@ class StrictJudge:
         if heir.key is not actor.key:
             remedy = "" if self._is_older else f": {KEY_REMEDY}"
             return f"it changes the type of the keys of {actor.name}{remedy}"
+        # Without inverses, a lower version can take the actors only if the upcasters have left them
+        # unchanged. Only then has the class got a fingerprint (see `_fingerprints`).
         is_lowered = heir.version < actor.version and not self._builds.inverts_actor(id)
         if is_lowered and id not in self.state.fingerprints:
             return self._lower_version_fault(id)
@@ -449,6 +455,7 @@ class StrictJudge:
         return Obstacle(sentence, remedy, can_be_dropped=False)
 
     def _actor_obstacle(self, id: int, problem: Problem, holders: Instances) -> Obstacle:
+        """Word one undeclared problem of a type's actors, and choose the remedy to advise."""
         actor = self.old.actor_types[id]
         heir = self.new.actor_types[id]
         sentence = holding(problem, len(holders), f"{actor.name} actor")

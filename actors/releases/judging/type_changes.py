@@ -1,10 +1,11 @@
 """Compares one actor or message class in two builds' schemas, and lists all that could go wrong
 with its stored values.
 
-The result is a tree of the old class's fields and types, with a test for each risk. class_change.py
-walks it with a stored object. Values are *plain*, as msgpack decodes them without a type. A *risk*
-is a problem that some value could have, and a field's *heir* is the new class's field that reads
-it.
+A new build must read the objects that the old build has stored. Most changes of a class harm only
+some values: turning `int` into `float` rounds only huge numbers. So this file looks at no values.
+It builds a tree of the old class's fields and types, with a test for each *risk*, a problem that
+some value could have. class_change.py later walks that tree with each stored object. The tests get
+*plain* values, as msgpack decodes them without a type.
 
 Say that an Order has `lines: list[Line]`, and that a release changes the fields of Line from
 `price: int | None` and `note: str` to `price: float | None` alone. These branches then have risks:
@@ -17,34 +18,40 @@ Say that an Order has `lines: list[Line]`, and that a release changes the fields
               Choice int, with a Test that is true beyond 53 bits
             Field note, with the Problem that it is gone
 
-A Record is a class, and a Choice is one alternative of a type. A Problem (declarations.py) names the
-field and the Harm, and says whether the build has declared it.
+A Record is a class, and a Choice is one alternative of a type. A Problem (declarations.py) names
+the field and the Harm, and says whether the build has declared it. The harms are:
+
+- DROPPED: the value's field is gone.
+- REPLACED: the field is gone, and a new field has the same type. That is probably a rename.
+- UNREADABLE: the new class's decoder may raise, as when `str` becomes `int`.
+- RETIRED: the value is a member that its enum has lost.
+- MISREAD: the value would be decoded without an error, but mean something else, as when two members
+  of an enum swap their numbers.
 
 Bounds, validators and hooks are left to the new class's decoder. It refuses a value loudly, or else
 load_check.py notices if it changes one.
 
 Three functions that call each other build the tree:
 
-1. `_compare_fields` pairs the fields of a class with their heirs.
-2. `_compare_types` pairs each alternative of a field's type with the new type that would read it,
-   its *reader*.
+1. `_compare_fields` pairs each old field with its *heir*, the new class's field that reads it.
+2. `_compare_types` pairs each alternative of a field's type with its *reader* in the new type.
 3. `_compare_alternative` compares one such pair, and goes on into its items or fields.
 
-An *upcaster* is the app's function that converts a stored object for a new version of its class.
-If one runs, two things change. A value without a reader may be fine, since the upcaster may reshape
-it (`_compare_reshaped`). And the upcaster may put a value into any new field, so the value is
-compared with each type in which it could end up (`_compare_moved`).
+A new version of a class may come with an *upcaster*, the app's function that converts a stored
+object before it is decoded (`declared.is_upcast`). An upcaster can repair a value, so UNREADABLE
+and RETIRED do not count against an object that decodes afterwards. The other harms raise no error,
+so they count unless the build declares them. That is why a doubtful case gets MISREAD under an
+upcaster. Since nobody knows what an upcaster does with a value, there are two more comparisons:
 
-Terms from other files:
+- `_compare_reshaped`: the field stays, but its new type has no reader for the value. The upcaster
+  may wrap or unwrap the value, so the classes in it are compared with their new namesakes.
+- `_compare_moved`: the upcaster may put the value anywhere, so each enum and NamedTuple in it is
+  compared with all those in which it could end up. This follows `_compare_reshaped`, and also runs
+  for a field that is gone.
 
-- A `Place` (always called `where`) is one stored field, together with what the new build has
-  declared about it. `where.problem` makes a Problem of that field.
-- A `Consent` says whether an upcaster has declared that it drops or reinterprets a field. It also
-  covers everything inside that field, so it is passed down the tree. `Consent()` allows nothing.
-- `Was` is the annotation that lists a field's former names. A schema has them under the key "was".
-- `split_type` splits a type into its kind, such as "list", its arguments (`inner`), and its
-  limits, such as "ge". The limits also have a NamedTuple's field names, under "names".
-- A suffix as in "Line~2" tells classes of the same name apart.
+`where` is always a `Place`: one stored field, with what the new build has declared about it.
+`split_type` splits a type into its kind, such as "list", its arguments (`inner`), and its limits,
+such as "ge".
 """
 
 from collections.abc import Callable, Iterator
@@ -109,9 +116,10 @@ Verdict = tuple[Harm, Callable[[Any], bool]] | None
 """The harm that a change of type does, and a test for the values that it harms. It is None if no
 value is harmed.
 
-UNREADABLE means that the new decoder may raise, so an upcaster is free to repair the value: if it
-fails to, the error shows that. MISREAD means that no error would follow, so the build has to
-declare the change."""
+The harm is UNREADABLE if the new decoder may raise. The build need not declare that: if an upcaster
+does not repair the value, the decoder's error refuses the build. The harm is MISREAD if the decoder
+would raise nothing, so that only a declaration can show that the change is intended.
+"""
 
 
 @define(eq=False)
@@ -177,19 +185,23 @@ class TypeChanges:
         whole numbers may become integers (whole_numbers.py)."""
         self.risks: set[Problem] = set()
         self.misplaced: set[Problem] = set()
-        """The risks that a value keeps its bytes but is read under another name: a NamedTuple's
-        item whose position now belongs to another field, or an enum's member that an upcaster may
-        move to an enum in which its value names another member."""
+        """The risks that a value keeps its bytes but is read under another name. There are two
+        cases. A NamedTuple is stored by position, and an item's position may now belong to another
+        field. Or an upcaster may move an enum's value, say 1 for RED, to an enum in which 1 is
+        BLUE."""
         self.lossy: set[Problem] = set()
         """The risks that duplicates are merged, or that an integer is rounded."""
         self.retypes = False
-        """Whether any value is read as a type that is not simply wider."""
+        """Whether any alternative has got a verdict, because its new type is not simply wider. This
+        flag is independent of `retypings`."""
         self.retypings: set[Retyping] = set()
-        """The changes of numeric types, such as from "int" to "Decimal". A field that is gone and
-        one that is new count as such a change too."""
+        """The changes of numeric types, such as ("int", "Decimal"), which may hide a change of unit
+        (unit_changes.py). A field that is gone is paired with each new field here, since an
+        upcaster may turn the old `cents` into the new `euros`."""
         self.has_integers_to_restore = False
         self.restores_integers = restores_integers
         self._by_name = by_name
+        """Whether to look for the `misplaced` risks."""
         self._refuses_draws = refuses_draws
         self.renames: dict[tuple[str, str], set[str]] = {}
         """The new names of fields that only the old build knows to be renamed, by old class and
@@ -223,11 +235,17 @@ class TypeChanges:
 
     def _compare_fields(self, record: Record, consent: Consent) -> None:
         """Fill in a record: pair each old field with its heir, and note the new fields that a
-        stored object would have to supply."""
+        stored object would have to supply.
+
+        `consent` says whether an upcaster has declared that it drops or reinterprets the field that
+        holds this record. That covers everything inside the field, so it is passed down the tree.
+        `Consent()` allows nothing.
+        """
         heirs = heirs_of(record.old.body, record.new.body)
         added = [field for field in record.new.body["fields"] if field not in heirs.values()]
         for old_field in record.old.body["fields"]:
-            # If a new field has a name from the old field's `Was`, a rename is being rolled back.
+            # "was" lists a field's former names, from its `Was` annotation. If a new field has one
+            # of the old field's former names, a rename is being rolled back.
             reverted = [field for field in added if field["name"] in old_field.get("was", ())]
             if reverted and old_field["name"] not in heirs:
                 heirs[old_field["name"]] = reverted[0]
@@ -256,9 +274,12 @@ class TypeChanges:
             record.required.append(self._note_risk(problem))
 
     def _kept_field(self, old_field: Schema, new_field: Schema, where: Place) -> Field:
-        """Compare a field with its heir. The heir may not read the name under which values are
-        stored. That is a risk in a message or under an upcaster. In any other actor it is recorded
-        in `renames`."""
+        """Compare a field with its heir.
+
+        It can happen that the heir does not know the name under which the values are stored, as
+        when a rename is rolled back. For an actor without an upcaster, that is harmless, and the
+        new name is recorded in `renames`. For a message, or if an upcaster runs, it is a risk.
+        """
         # An actor is written with a field's current name. A message is written with the oldest
         # name, which `names_of` lists last.
         stored_name = names_of(old_field)[-1] if self._old.is_message else old_field["name"]
@@ -278,11 +299,15 @@ class TypeChanges:
     def _gone_field(self, old_field: Schema, added: list[Schema], where: Place) -> Field:
         """Describe an old field that has no heir. `added` has the new fields that read no old one.
         An upcaster may move the values into any of those, so their types are compared too."""
+        # A new field of the same type suggests a rename that the author has not declared.
         is_replaced = any(new_field["type"] == old_field["type"] for new_field in added)
         harm = Harm.REPLACED if is_replaced else Harm.DROPPED
         field = Field(where, self._note_risk(where.problem(GONE, harm)))
         new_numbers = {kind for new_field in added for kind in _numbers_in(new_field["type"])}
         self.retypings.update(product(_numbers_in(old_field["type"]), new_numbers))
+        # Under an upcaster, two passes look inside the values. The first finds what has changed in
+        # their own classes and enums. The second keeps the first one's choices, and adds the tests
+        # for values that end up in another enum or NamedTuple.
         old_classes = set(_classes_in(old_field["type"]))
         has_new_home = any(
             old_classes <= set(_classes_in(new_field["type"])) for new_field in added
@@ -304,13 +329,20 @@ class TypeChanges:
         choices: list[Choice] = []
         for old_alternative in alternatives(schema, old):
             kind, inner, _ = split_type(old_alternative)
+            # A suffix as in "Line~2" tells classes of the same name apart. A tag has no suffix.
             tag = inner.partition("~")[0] if kind == "class" and is_tagged else None
             choices.append(Choice(_plain_classes(schema, old_alternative), tag))
         return choices
 
     def _compare_types(self, old: Type, new: Type, where: Place) -> list[Choice]:
         """Compare a field's old type with its new one, and return the old type's choices with their
-        tests."""
+        tests.
+
+        The usual case is that an alternative has a reader, and the two are compared. All other
+        branches are for an alternative without one. They first try the two ways in which its values
+        can still be converted: an upcaster, and a rollback to integers. Then come the two cases in
+        which the decoder would silently accept the wrong thing. In what remains, it raises.
+        """
 
         def note_risk(harm: Harm) -> Problem:
             change = f"was {text_of(old)} and is now {text_of(new)}"
@@ -331,6 +363,7 @@ class TypeChanges:
             elif self.declared.is_upcast:
                 verdict = self._compare_reshaped(choice, old_alternative, new, where)
             elif kind in WIDENED and self.restores_integers and self._allows_int(new):
+                # A rollback turns a Decimal or float back into an int. Only whole numbers fit.
                 choice.becomes_integer = self.has_integers_to_restore = True
                 verdict = Harm.UNREADABLE, is_no_integer
             elif kind == "class" and new_class_count == 1:
@@ -338,7 +371,8 @@ class TypeChanges:
                 # old union as that class.
                 verdict = Harm.MISREAD, _always
             elif new == "any" and is_message(self._new.cls) and not _is_plain_data(old_alternative):
-                verdict = Harm.MISREAD, _always  # A Decimal would become its text.
+                # `Any` yields the plain value, so a Decimal would become its text.
+                verdict = Harm.MISREAD, _always
             else:
                 verdict = Harm.UNREADABLE, _always
             if verdict:
@@ -392,6 +426,7 @@ class TypeChanges:
         old_alternatives = alternatives(self._old.schema, old)
         for choice, old_alternative in zip(choices, old_alternatives, strict=True):
             kind, inner, limits = split_type(old_alternative)
+            # An enum that has tests, or a class that has a record, was compared by an earlier pass.
             if kind == "enum" and not choice.tests:
                 for new_enum in self._new_homes.enums_for(inner):
                     tests = list(self._compare_members(inner, new_enum, where))
@@ -402,6 +437,8 @@ class TypeChanges:
             elif kind == "dict":
                 choice.items = compare_inner({"tuple": inner}, choice.items)
             elif kind == "tuple":
+                # Go into each position. An earlier pass may have made its choices, which are then
+                # extended. An empty list has `compare_inner` make new ones.
                 known = choice.positions or [list[Choice]() for _ in inner]
                 choice.positions = [
                     compare_inner(item_type, item_choices)
@@ -418,6 +455,8 @@ class TypeChanges:
         old = self._old.nested(name)
         record = seen[name] = Record(old, old)
         for old_field in old.body["fields"]:
+            # A Field must have a `loss`. This one is not noted as a risk, and `is_named` marks it
+            # as declared by the build, so it refuses nothing.
             loss = Problem(old.name, old_field["name"], GONE, Harm.DROPPED, is_named=True)
             field = Field(where, loss, names_of(old_field), self._choices_for(old_field["type"]))
             self._compare_moved(field.choices, old_field["type"], where, seen)
@@ -443,8 +482,13 @@ class TypeChanges:
                 yield problem, _always
 
     def _compare_alternative(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
-        """Compare one alternative with the new type that reads it. Fill in the choice's inner
-        parts, and return the verdict on its own values."""
+        """Compare one alternative with the new type that reads it.
+
+        There are two results. Whatever concerns only a part of a value goes into `choice`: its
+        fields, its items, or the tests for single members and names. The verdict on the value as a
+        whole is returned. Each branch handles one kind of type. A branch that returns no verdict
+        goes on to the last step, which checks whether the limits have become narrower.
+        """
         old_kind, old_inner, old_limits = split_type(old)
         new_kind, new_inner, new_limits = split_type(new)
         if old_kind == new_kind == "class":
@@ -469,6 +513,7 @@ class TypeChanges:
             # the limits are compared below.
             if new_kind in SETS and old_kind not in SETS:
                 return Harm.MISREAD, _has_duplicates
+            # The limit "names" has the field names of a NamedTuple.
             old_names = old_limits.get("names", [])
             new_names = new_limits.get("names", [])
             if _moves_a_name(old_names, new_names):
@@ -528,7 +573,9 @@ class TypeChanges:
         if old_kind == "bytes":
             return Harm.UNREADABLE, _left_to_the_decoder
         if new_kind == "float":
-            # Only an integer beyond 53 bits is rounded, and the old limits may rule that out.
+            # Only an integer beyond 53 bits is rounded. If the old limits rule that out, nothing is
+            # misread. The float's own limits may still refuse a value, so this gets the mildest
+            # verdict, which flags no value and leaves the decision to the decoder.
             if within(old_limits, {"ge": -FLOAT_EXACT_MAX, "le": FLOAT_EXACT_MAX}, old_kind):
                 return Harm.UNREADABLE, _left_to_the_decoder
             return Harm.MISREAD, _is_rounded
@@ -570,6 +617,9 @@ class TypeChanges:
             keeps_name = any(name in new_members for name in old_names)
             if value not in new_names_by_value:
                 change = f"can no longer hold {member} ({value!r})"
+                # The stored value is no member any more, so the decoder would raise: RETIRED. But
+                # if the member lives on under a new value, an upcaster has to renumber it. A wrong
+                # number could decode as another member without an error: MISREAD.
                 harm = Harm.MISREAD if keeps_name and self.declared.is_upcast else Harm.RETIRED
             else:
                 new_names = new_names_by_value[value]

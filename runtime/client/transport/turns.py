@@ -14,6 +14,8 @@ HOLD_S = 0.05
 
 
 def _never() -> bool:
+    """Return False. As the default of `before_waiting`, whose result is ignored, it does
+    nothing."""
     return False
 
 

@@ -41,6 +41,8 @@ generator down."""
 DEADLINE_CHECK_S = 0.02
 """How often the deadlines are checked. One timer serves them all, which is cheaper. A response
 after its deadline does not count."""
+# Matches the head of a response: the status line, any headers, Content-Length, any further headers,
+# and the empty line.
 RESPONSE_HEAD = re.compile(
     rb"HTTP/1.1 (?P<status>\d+).*\n(?:.+\n)*?Content-Length: (?P<length>\d+)\r\n(?:.+\n)*?\r\n"
 )
@@ -196,6 +198,7 @@ class Page(WSListener):
         number = self._last_number = self._last_number + 1
         reply = self._replies[number] = asyncio.get_running_loop().create_future()
         key, body = encode_key(int, buyer.seat), msgspec.msgpack.encode({"cost_us": buyer.cost_us})
+        # The fourth argument is how many of the session's commands are unanswered, with this one.
         frame = frames.command(self._hold_id, self._session, number, len(self._replies), key, body)
         self._transport.send(WSMsgType.BINARY, frame)
         await asyncio.wait([reply], timeout=deadline_s)
