@@ -194,7 +194,9 @@ def _fill_in_app(arguments: ArgumentCollection) -> None:
 
 
 def _with_checked_app(arguments: list[str]) -> list[str]:
-    """Give a bare `upgrade --check` or `--wait` the configured app: the parser requires a value."""
+    """Insert the configured app after an `upgrade --check` or `--wait` that has no value, since
+    the parser requires one. The "checked app" is the one that `--check` will check: nothing is
+    checked here."""
     option = next((word for word in arguments if word in ("--check", "--wait")), None)
     if arguments[:1] == ["upgrade"] and option:
         value_at = arguments.index(option) + 1
@@ -216,7 +218,8 @@ cli = App(
 )
 GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 """The commands that have subcommands, each with the name of the `App` in its module that holds
-them. Any other command is a function that is named like its module."""
+them. Any other command is a function that is named like its module. These are unrelated to the
+`Group`s below, which are the headings of the help."""
 
 for _rank, (_task, _commands) in enumerate(TASKS.items()):
     _group = Group(_task, sort_key=_rank)
@@ -278,8 +281,8 @@ def call(arguments: Sequence[str]) -> int:
 
 @contextlib.contextmanager
 def _temporary_credentials() -> Generator[None]:
-    """Remove the credentials that replicas/own_credentials.py sets within this block, so that the
-    next command does not inherit them."""
+    """Remove the credentials that replicas/own_credentials.py puts into the environment within
+    this block. If this process runs another command, that command must not inherit them."""
     unset = {"LEFTFOLD_TLS_AUTHORITY", "LEFTFOLD_TOKEN"} - os.environ.keys()
     try:
         yield

@@ -24,9 +24,8 @@ POLYNOMIAL = 0x95AC9329AC4BC9B5
 """The checksum's polynomial: CRC-64/Jones, reflected."""
 UNPACKED_BYTES_MAX = 16 << 20
 LIST_ITEMS_MAX = 1 << 16
-"""For a ziplist or a listpack: a few compressed bytes could hold millions, and block all
-clients.
-"""
+"""The most items that are read from a ziplist or a listpack. A few compressed bytes could hold
+millions of items, and unpacking them would block all clients."""
 END = 0xFF
 ZIPLIST_INTEGER_BYTES = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
 LISTPACK_INTEGER_BYTES = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}

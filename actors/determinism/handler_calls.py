@@ -116,8 +116,8 @@ CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are exempt from the check, because the process caches their first result."""
 HOOKS = ("__post_init__", "__attrs_post_init__")
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
-"""These packages make different calls on first use than later. So any call from them is reported as
-I/O, and the error has the same text on every replica."""
+"""The packages from which any call is reported as I/O. They make different calls on first use
+than later, and the error must have the same text on every replica."""
 TRIAL_MODE = CHECKED_CALLS | _native.LOGGED_SOURCES
 """The call mode of `is_nondeterministic`. The log answers nothing outside of a transaction, so this
 mode refuses even the clock and `random`."""

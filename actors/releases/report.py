@@ -14,7 +14,8 @@ class Drop:
     name: str
     """The name of what is dropped, such as "Order.note", or "Order" for a class."""
     count: int
-    """How many of the holders have a value other than the default there."""
+    """How many actors, timers or other stored items lose a value other than the default.
+    `holder` says which kind of item they are."""
     holder: str
     """What holds the values, as in "Order actor" or "pending timer"."""
     is_declared: bool
@@ -37,7 +38,8 @@ class ReleaseReport:
     warnings: list[str] = Factory(list[str])
     """Whatever else the author should know, as sentences."""
     changes_values: bool = False
-    """Whether the build took over, and may have converted, migrated, dropped or given up anything."""
+    """Whether the build took over, and may have changed anything that is stored: by converting,
+    migrating or dropping values, or by abandoning pending work."""
 
 
 def counted(count: int, noun: str) -> str:

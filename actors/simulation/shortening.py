@@ -70,10 +70,11 @@ class Shortener:
         return shorter
 
     def _taken(self, way: list[Step], goal: set[Line], removed: str = "") -> list[Step] | None:
-        """Take the way, and return it with its current ids, or None if it misses the goal.
+        """Run the steps of a way from the start. Return the steps as they ran, or None if they
+        miss the goal. Without a removed step, the app may hand out other ids, such as order
+        numbers, and the returned steps use those (renaming.py).
 
-        `removed` is the name of the step that this trial leaves out.
-        """
+        `removed` is the name of the step that this trial leaves out."""
         run = self._new_run(Upgrade() in way)
         renaming = Renaming(run, self._values)
         for count, step in enumerate(way, 1):
@@ -84,6 +85,8 @@ class Shortener:
             except Exception:  # noqa: BLE001 - the history that follows this way will report it
                 return way
             renaming.learn(step, run.history[-1])
+            # A `Finish` step gives a pending effect its result. If the step has reached no actor
+            # (`touched`), then that effect was not pending in this trial.
             missed_its_effect = isinstance(step, Finish) and not run.touched
             if missed_its_effect or run.scenario.refusal is not None:
                 self._needed.add((removed, name_of(step)))

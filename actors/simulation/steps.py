@@ -66,7 +66,7 @@ class Setup:
     log, such as `given`. They come before every history and are never shrunk, since a part of them
     could leave an impossible state."""
     fixture: tuple[Step, ...] = ()
-    """The other steps of the fixture."""
+    """The steps of the user's fixture that come after those in `given`."""
     fixture_entries_count: int = 0
     """The length of the fixture's log. A pause may write that many entries beyond the usual limit."""
 

@@ -73,6 +73,8 @@ def may_carry_fields(cls: type) -> bool:
     carriers = _notes.classes
     if cls in carriers:
         return True
+    # When a message class is defined, it gets `__record_types__`: the record classes that its
+    # fields declare, at any depth (actors/fields/annotations.py).
     contained_records = vars(cls).get("__record_types__", ())
     return not carriers.isdisjoint(contained_records)
 
@@ -160,6 +162,7 @@ def _by_content(pairs: list[Pair]) -> Iterator[Pair]:
     plains_by_encoding = defaultdict[tuple[type, bytes], deque[Plain]](deque)
     for cls in {record.__class__ for record, _ in pairs}:
         for _, plain in pairs:
+            # Try this class unless the value has a type tag that names another class.
             if plain.get(TAG, cls.__name__) == cls.__name__:
                 # The value may belong to another class, and a hook may raise anything.
                 with suppress(Exception):

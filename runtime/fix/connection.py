@@ -84,7 +84,7 @@ class Connection(asyncio.BufferedProtocol):
     _transcript: Transcript | None = field(default=None, init=False)
     """Copies the connection's messages to the message log, if there is one."""
     _previous: Connection | None = field(default=None, init=False)
-    """The same member's connection that is still ending."""
+    """An earlier connection of this member that is still ending, if there is one."""
     _credentials: Credentials | None = field(default=None, init=False)
     _rate: int = field(default=0, init=False)
     """The member's limit, in messages per second."""

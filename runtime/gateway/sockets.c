@@ -127,6 +127,9 @@ int gateway_wait(struct gateway *gateway, int timeout_ms)
 {
     struct epoll_event events[EVENTS_PER_WAIT];
     int count = epoll_wait(gateway->epoll, events, EVENTS_PER_WAIT, timeout_ms);
+    /* `report` tells the Python side what needs its attention. These two members say which descriptors this wait
+     * has found readable: the epoll of the sockets that Python serves (python_sockets.py), and one bit for each
+     * watched link. */
     gateway->report.python_sockets = gateway->report.links = 0;
     if (count < 0)
         return -errno;
@@ -227,7 +230,8 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
         connection->stalled = 1;
         return 0;
     }
-    /* Stop at the end of a large frame, so that the next one reserves no room before its turn. */
+    /* The gateway reserves memory for each large frame that is arriving, and `reserved_bytes` is the length of this
+     * connection's. Read no further than its end, so that the next frame reserves no memory before its turn. */
     if (connection->reserved_bytes > connection->leftover_bytes) {
         uint64_t missing = connection->reserved_bytes - connection->leftover_bytes;
         room = missing < room ? missing : room;
@@ -249,8 +253,9 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     }
     if (got < 0 && errno == EINTR)
         return 0;
-    /* The end of the stream may mean that the client has only shut its sending side, and still reads. That is honored
-     * for a protocol with `may_read`, which holds back further input while requests are unanswered. */
+    /* The end of the stream may mean that the client has only shut its sending side, and still reads. That is
+     * honored only if the protocol has a `may_read` hook, so the test is for the hook's presence. Such a protocol
+     * holds back further input while requests are unanswered. */
     int may_be_half_closed = got == 0 && connection->protocol->may_read;
     if (got < 0 && errno == EAGAIN) {
         connection->readable = 0;
@@ -333,7 +338,8 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
             continue;
         receive_one(gateway, connection, &to);
         if (connection->state == CONNECTION_OPEN && !connection_may_read(connection)) {
-            /* The protocol makes it ready again, after an answer or when output was sent. */
+            /* The connection now waits for its protocol and not for room in the ring, so it no longer counts as
+             * stalled. The protocol makes it ready again, after an answer or when output was sent. */
             connection->stalled = 0;
             if (connection_waits_for_reader(connection))
                 connection_read_ahead(gateway, connection);

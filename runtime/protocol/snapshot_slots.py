@@ -28,7 +28,8 @@ LAST_CHUNK = 1
 """The tag of the last SNAPSHOT_CHUNK."""
 
 BY_SCHEDULE, BY_COMMAND, AT_STOP, INTERIM = range(4)
-"""The tags of TAKE_SNAPSHOT and SNAPSHOT_BEGUN: why the snapshot is taken."""
+"""The tags of TAKE_SNAPSHOT and SNAPSHOT_BEGUN: why the snapshot is taken. An *interim* snapshot
+is taken between the regular ones, only to shorten the replay after a restart."""
 
 AFTER_INTERIM = "An interim snapshot is already being written: try again in a moment."
 """The refusal of an operator's request for a snapshot. `leftfold snapshot` repeats the request."""
@@ -83,7 +84,7 @@ def unpack_restore(slot: memoryview) -> tuple[int, int, str]:
 class TakeSnapshot:
     """Consensus tells logic to take a snapshot of its state after `index`.
 
-    `index` is the last entry that logic was given before.
+    `index` is the last entry that logic was given before this slot.
     """
 
     index: int

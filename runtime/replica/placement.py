@@ -274,9 +274,10 @@ class Backoff:
     _hold_polls: int = 0
     """For how many polls the processes will stay away, the next time that they leave the core."""
     _polls_left: int = 0
-    """For how many more polls they stay away now."""
+    """The number of polls for which the processes still stay away from the core."""
     _polls_together: int = 0
-    """For how many polls they have shared the core since they last moved there."""
+    """The number of polls for which the processes have shared the core since they last moved
+    there."""
     _load_bytes: int = 0
     """The load that last made them leave."""
 

@@ -1,7 +1,8 @@
 """The JSON lines that forgotten_worker.py writes, most of which are also lines of the final list.
 
-The list tells an operator what a restore forgets: what happened in the *lost log*, after the
-restored point, and reached beyond the cluster. forgotten.py assembles it, and
+A restore returns the cluster to an earlier point, and the entries after that point are the *lost
+log*. Some of those entries had consequences outside the cluster, which the restored state knows
+nothing about. The list tells an operator of them. forgotten.py assembles it, and
 docs/operations/restoring.md describes its lines. A line's `kind` is its tag.
 """
 

@@ -32,6 +32,8 @@ def kept(*, directory: Directory = None, discard: str | None = None, json: bool 
     if discard is not None:
         _discard(replicas, discard)
     states = {replica: kept_status(replica) for replica in replicas}
+    # A single replica may have its peers on other machines, so ask what they keep. A directory with
+    # several replicas is a whole local cluster, whose members are all in `states` already.
     peers = kept_by_peers(replicas[0]) if len(replicas) == 1 else {}
     if json:
         report = {

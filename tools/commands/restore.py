@@ -83,7 +83,8 @@ from ..terminal.progress_bar import progress
 
 REPLICA_ID = 1
 BACKUPS_TRIED_MAX = 3
-"""With a wrong key, every backup of a series fails, each after its download."""
+"""The most backups that one restore tries. Without a limit, a wrong key would make it download
+every backup of a series, only to fail on each."""
 
 
 def restore(

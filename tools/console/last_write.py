@@ -2,7 +2,9 @@
 
 The console uses this to answer "who changed this?". A *step* is one command, timer or result. The
 value is given by a path, which may be *anchored* at an object with a lasting number, its *serial*
-(object_texts.py). An *address* is an object's `id`.
+(object_texts.py). For example, if `orders[3].price` is anchored at the order, it keeps meaning the
+price of that order when the order moves in the list. A path may have an anchor at each object that
+it passes. An *address* is an object's `id`.
 
 A step changes the value if it puts another value in its place, or writes inside it. *Inside* means
 the value itself and the objects that belong to it alone, as for `leftfold state` with a path.
@@ -53,9 +55,11 @@ class LastWrite:
     _actor: Any = field(default=None, init=False)
     _texts: ObjectTexts = field(init=False)
     _anchor: Any = field(default=None, init=False)
-    """The object at which the path begins: its last anchor, or else the actor. None means that it
-    does not exist yet, and has to be looked for after each step. ABSENT means that it is gone.
-    """
+    """The object from which the path is followed: the last of the path's anchors, or the actor
+    if the path has none. There are two special values:
+
+    - None: the object does not exist yet, and has to be looked for after each step.
+    - ABSENT: the object has existed, and is gone."""
     _value: Any = field(default=ABSENT, init=False)
     """What the path leads to now, or ABSENT. `_text` is its short text, or None if it is ABSENT."""
     _text: str | None = field(default=None, init=False)
@@ -171,8 +175,11 @@ class LastWrite:
         if not own or not self._written_at:
             return []
         graph_codec = self._app.actor_type(type(self._actor)).graph_codec
+        # Find the objects that the actor reaches without passing through the value. Those are
+        # shared, and so are not inside the value.
         reached_otherwise = graph_codec.census_without(self._actor, self._value)
         seen = set(map(id, own))
+        # Here `holder` is an object inside the value, and not one along the path.
         for holder in own:  # The loop appends to `own`, and so visits the parts of parts too.
             # A pair is a name, key or position with its value. It is searched as a whole, since a
             # key may be an object too.

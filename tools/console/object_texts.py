@@ -64,7 +64,8 @@ class ObjectTexts:
     values: Values
     references: References | None = None
     numbers: Numbers | None = None
-    """Without `references` and `numbers`, only objects with a serial get a number."""
+    """The numbers by which the texts name objects. Without `references` and `numbers`, only
+    objects with a serial get a number."""
     former: dict[int, Node] = field(factory=dict[int, Node], init=False)
     """Copies of objects from before a step, by the `id` of the objects. If an object has a copy
     here, its texts show the copy's parts, and so its former state."""

@@ -117,7 +117,8 @@ class TimeTravel:
     def view_objects(
         self, position: Position | None, actor: list[str], path: list[str], find: str
     ) -> Row:
-        """Like `view`, for an actor with shared or undeclared objects."""
+        """Return the children of a value after a step, and mark those that the step changed.
+        This is `view` for an actor with shared or undeclared objects."""
         captured: list[tuple[ObjectView, dict[str, Row]]] = []
 
         def before(written: Written) -> None:
@@ -138,7 +139,8 @@ class TimeTravel:
         return self._run(entry, ordinal, partial(before, written), after).after
 
     def last_write(self, position: Position, actor: list[str], path: list[str]) -> Row:
-        """Like `last_change`, for an actor with shared or undeclared objects."""
+        """Find the last step up to a position that changed a value. This is `last_change` for an
+        actor with shared or undeclared objects."""
         app, stored = self.machine.app, self._stored_name(actor)
 
         def read() -> tuple[App, Any]:

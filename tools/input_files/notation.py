@@ -46,9 +46,8 @@ CLOCK = re.compile(
     r"(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,:](\d{1,9}))?)?(?: ?([ap])\.?m\.?)?",
     re.ASCII | re.IGNORECASE,
 )
-"""Its groups are the hours, the minutes, the seconds, their fraction, and the "a" or "p" of a.m. or
-p.m.
-"""
+"""The pattern of a time of day. Its groups are the hours, the minutes, the seconds, their
+fraction, and the "a" or "p" of a.m. or p.m."""
 MINUTES_ONLY = re.compile(r"\d{1,2}:\d{2}[.,]\d+", re.ASCII)
 """Minutes and seconds with a fraction, as in 30:00.1, which is how a spreadsheet shortens a time.
 """

@@ -158,9 +158,14 @@ class Mirror:
         freshness.observe()
         follower.catch_up()
         complete_at_s = freshness.complete_at_s(follower.machine.state.time_ns)
+        # `record.difference` reports an earlier divergence from the replica, which made the mirror
+        # start over. Clear it once the state has been compared with the replica's again, and
+        # agreed.
         if follower.has_checked:
             record.difference = ""
         record.is_writing, record.problem = False, freshness.problem
+        # This is a divergence that the replay has found and not yet recovered from. It prevents
+        # writing, so it is reported as the current problem.
         if difference := follower.machine.known_difference:
             record.problem = (
                 f"{difference} The mirror goes on from the replica's next snapshot, which "
@@ -189,6 +194,8 @@ class Mirror:
         ):
             record.problem = self._backoff.problem
             return
+        # Behind a connection pooler, a mirror takes over only after no new batch has appeared for a
+        # while. It skips that wait if it wrote the last batch itself, or will write only once.
         if not claim.take(position, may_skip_wait=has_written or self._is_once):
             self._backoff = Backoff()
             return
@@ -202,9 +209,9 @@ class Mirror:
     def _write(
         self, session: Session, writer: Writer, position: Position | None, complete_at_s: float
     ) -> None:
-        """Write one batch, and put the outcome into the record. The failures whose branches do not
-        return are also noted in the table `_mirror`, for the tables' readers.
-        """
+        """Write one batch, and put the outcome into the record. If the tables are locked, or an
+        `Obstacle` or a database error stops the batch, the problem is also noted in the table
+        `_mirror`, for the tables' readers."""
         record, began_s = self._record, time.monotonic()
         try:
             writer.write(session, complete_at_s, record.problem, record.difference)

@@ -49,7 +49,8 @@ class References:
         self._direct_keys: dict[int, dict[int, Any]] = {}
         """For each holder that was searched, the key of each item. Both are given by `id`."""
         self._all_links: dict[int, dict[int, list[Link]]] = {}
-        """For each holder that was searched in full, the links to each object, likewise by `id`."""
+        """For each holder that was searched in full, the links to each object. Holders and
+        objects are given by `id`."""
 
     def rank_of(self, value: object) -> int | None:
         """Return an object's rank, or None if the actor does not lead to it."""

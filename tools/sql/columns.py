@@ -131,7 +131,8 @@ class Converter:
     flaws: list[str] = field(factory=list[str])
     """Why the result may be wrong. `notes` are about results that are right."""
     needs_numbers: bool = True
-    """Whether the statement may compute with these values without casting them."""
+    """Whether the statement may compute with these values without casting them. This refines
+    `is_computed`: a statement that casts the values first can just as well be given text."""
     place_of: PlaceOf = lambda position: ""
     """Takes a value's position in the array, and returns the path to that value within its actor,
     such as `orders[3].price`.
@@ -226,8 +227,9 @@ class Converter:
             case _:
                 pass
         self.check_unsorted(label.rpartition(".")[2], label)
-        # `JSON` may stand for a declared type that was simplified, so it says nothing about the
-        # values.
+        # Any other column is JSON text. `unfolded_cells` turns each value into a tree of plain
+        # values, guided by its declared type. The kind `JSON` is no such guide, since it may have
+        # replaced a type that SQL cannot represent.
         declared = None if kind is JSON else kind
         cells = unfolded_cells(values, declared, self.place_of)
         return json_strings([None if cell is None else encode_json(cell, STATE) for cell in cells])
@@ -245,7 +247,8 @@ class Converter:
         has_named_tuple = any(isinstance(part, NamedTupleType) for part in key_parts)
         key_type = JSON if has_named_tuple else kind.key_type
         # The keys of a MAP must stay distinct, so they are converted as if the statement only
-        # listed them, which never rounds them.
+        # listed them, which never rounds them. But listed Decimals that keep their places travel as
+        # text. So `keeps_places` is turned off if the statement really does compute with them.
         keeps_places = self.keeps_places and not self.is_computed
         key_converter = evolve(self, is_computed=False, keeps_places=keeps_places)
         keys = key_converter.array(key_type, flat_keys, label, outer)
@@ -264,7 +267,11 @@ class Converter:
             )
 
     def check_padded(self, result: Sequence[Column]) -> None:
-        """Warn if `leftfold set` could take padded Decimals from a result with these columns."""
+        """Warn if a result with these columns could put padded Decimals into the state.
+
+        A result with a key column can be fed to `leftfold set`, which writes its values to
+        actors. A DECIMAL column pads all values to the same number of places, so 1.5 might be
+        stored as 1.500."""
         has_key = any(column.name in ("key", "_key") for column in result)
         if has_key and any("DECIMAL(" in column.type for column in result):
             self.notes += (

@@ -46,11 +46,14 @@ def refuse_keyword_guards(app: DefinedApp) -> None:
 
 def _functions_of(app: DefinedApp) -> Iterator[tuple[FunctionType, type]]:
     """Yield each function that names callers, with the class of the actor that it gets."""
+    # First collect the guards of methods, of actor classes and of events. Some are None.
     routes = (app.commands | app.queries).values()
     guards = [(route.method.guard, route.actor.cls) for route in routes]
     actors = app.actor_types.values()
     guards += ((class_guard(actor.cls), actor.cls) for actor in actors)
     guards += ((event_guard(event), actor.cls) for actor in actors for event in actor.emits)
+    # Then take each guard's `allow=` value, and add the @audience methods. Only those that are
+    # functions have source code to search.
     rules: list[tuple[object, type]] = [(guard.allow, cls) for guard, cls in guards if guard]
     rules += ((audience_method(actor.cls), actor.cls) for actor in actors)
     return ((rule, cls) for rule, cls in rules if isinstance(rule, FunctionType))
@@ -164,7 +167,8 @@ def _parts_of(node: ast.expr | None) -> list[ast.expr]:
         case ast.Starred(value=part):
             return [part]
         case ast.BinOp(left=left, op=ast.Add() | ast.BitOr(), right=right):
-            # A string is a part of a name here, as in `prefix + "owner"`.
+            # A literal operand is left out. In `prefix + "owner"`, the string is only a piece of a
+            # longer caller name, and is not returned as a keyword.
             return [part for part in (left, right) if not isinstance(part, ast.Constant)]
         case _:
             return []

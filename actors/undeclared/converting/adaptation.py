@@ -75,9 +75,9 @@ class Fit(NamedTuple):
     in_slots: list[str]
     """The given attributes that go into slots."""
     in_dict: list[str]
-    """Those that go into the object's `__dict__`."""
+    """The given attributes that go into the object's `__dict__`."""
     homeless: list[str]
-    """Those that the class does not keep."""
+    """The given attributes that the class does not keep."""
     to_default: list[str]
     """The fields that are not given, and get their default."""
     lacking: list[str]
@@ -94,7 +94,7 @@ class Adaptation:
     names: Names
     """The stored attributes, under their new names."""
     stored_names: Names
-    """The same attributes, under the names that they were stored with."""
+    """The stored attributes, under the names that they were stored with."""
     is_declared: bool
     """Whether the App's schema describes the class. Its objects then have exactly its fields."""
     new_names: dict[str, str] = Factory(dict[str, str])

@@ -2,8 +2,9 @@
 
 The state stores a function by a name, which must mean the same in the next release. A lambda is
 named by its scope and its source text, since a release may put another lambda in the same spot. An
-inner function has Python's qualified name, unless another function shares it. No name includes a
-position, since a release that swapped two functions would then swap their meanings.
+inner function has Python's qualified name. If another function shares that name, neither gets one.
+No name includes a position, since a release that swapped two functions would then swap their
+meanings.
 """
 
 import ast
@@ -41,7 +42,8 @@ def is_same_lambda(name: str, other: str) -> bool:
     """Tell whether two names of the form `module:qualified_name text` mean the same lambda.
 
     The texts must be equal. A release may move a lambda within its module, or move its scope to
-    another module, but not both.
+    another module, but not both. With both changed, only the text would be left to go by, and
+    unrelated lambdas often have the same text.
     """
     module, _, path = name.partition(":")
     other_module, _, other_path = other.partition(":")

@@ -47,8 +47,9 @@ POSITION = re.compile(r"\[(\d+)\]")
 LOOKAHEAD_MAX = 6
 """How many levels `_may_lead_on` inspects at once. Deeper data is entered object by object."""
 FEW_ROWS_MAX = 1000
-"""Up to this many parts of one holder are searched even if they lead only to constants that already
-have a name. That finds the alternative paths that `paths_of` lists."""
+"""The most parts that a holder may have and still be searched for further paths to constants
+that already have a name. `paths_of` lists those alternative paths. A holder with more parts is
+searched only if it may lead to a constant without a name (`_may_lead_on`)."""
 
 
 class Holder:
@@ -157,14 +158,18 @@ class Paths:
         return _of_classes(values, named, classes), _of_classes(values, containers, classes)
 
     def _may_be_constant(self, cls: type) -> bool:
-        """Tell whether the instances of a class may be constants. A leaf, or a tuple without field
-        names, is stored by value, and an enum's member has a name of its own."""
+        """Tell whether the instances of a class may be constants. A *leaf* (an indivisible
+        value, such as a date) and a tuple without field names are stored by value, and an enum's
+        member has a name of its own."""
         if cls not in self._verdicts_by_class:
+            # Only the app's own classes count, and not a class that is written in C, or a
+            # metaclass.
             is_own = not (kinds.is_compiled(cls) or issubclass(cls, type)) and self._is_own(cls)
             if issubclass(cls, tuple):
                 is_object = is_own and has_named_items(cls)
             else:
                 is_object = is_own and is_plain(cls) and not is_actor_class(cls)
+            # A bare `object()` or a sentinel has nothing but its identity, so it needs a path too.
             self._verdicts_by_class[cls] = is_object or cls in (object, sentinel)
         return self._verdicts_by_class[cls]
 
@@ -188,6 +193,7 @@ class Paths:
         for _ in range(LOOKAHEAD_MAX):
             if not level:
                 return False
+            # Go one level down. The containers found there are the next `level` to look into.
             instances, level = self._instances_and_containers(gc.get_referents(*level))
             if not instances:
                 continue
@@ -354,8 +360,8 @@ def _members_of_class(cls: type) -> dict[str, object]:
     """Return a class's members, with the defaults of a record's fields in place of their slots."""
     members = vars(cls)
     # The defaults of an actor's fields get no path. Each actor then gets a copy of such a default,
-    # unless another path makes it a constant. The methods from attrs have them as default
-    # arguments.
+    # unless another path makes it a constant. The methods that attrs generates have those defaults
+    # as default arguments, and would lead the search to them. So those methods are left out.
     if is_actor_class(cls):
         return {key: each for key, each in members.items() if not is_from_attrs(each)}
     return members | dict(field_defaults_in(members))

@@ -30,6 +30,8 @@ class Lookup:
     address: Address
     began_s: float = field(factory=time.monotonic)
     done: Future[None] = field(factory=Future[None])
+    """Completes when the lookup ends, and never holds an error. It is separate from `_outcome`,
+    so that a waiter that has given up leaves no unretrieved exception for asyncio to log."""
     _outcome: Future[list[str]] = field(factory=Future[list[str]])
 
     def take(self) -> list[str]:

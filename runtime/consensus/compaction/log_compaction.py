@@ -44,7 +44,7 @@ class LogCompaction:
 
     raft: Raft
     snapshots: SnapshotSchedule
-    """Its `taken` is the index of the newest verified snapshot."""
+    """The schedule of snapshots. `snapshots.taken` is the index of the newest verified snapshot."""
     feed: LogicFeed
     """Gives logic its entries. `fed` is the last entry that logic was given."""
     peers: PeerMessages

@@ -127,7 +127,8 @@ def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     plain = fields_of_body(body)
-    uses_aliases = True  # A keyword argument would cost each request a dict.
+    # This variable only names a positional argument. A keyword would cost each request a dict.
+    uses_aliases = True
     message = _validated(built_from_json, body, cls, uses_aliases)
     _check_fields(plain, cls)
     return message, plain
@@ -153,6 +154,8 @@ def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, s
         elif form.items is None:
             plain.setdefault(name, _parsed(text, form.type))
         else:
+            # A repeated parameter: `items` has its values so far, and `form.items` has the type for
+            # each position. The last of those types applies to all further values.
             items = plain.setdefault(name, [])
             item_type = form.items[min(len(items), len(form.items) - 1)]
             items.append(_parsed(text, item_type))
@@ -198,6 +201,8 @@ def _parsed(text: str, kind: inspect.Type) -> object:
     # In a union such as `int | list[int]`, the first character tells JSON from a bare value.
     looks_like_json = has_nested and text.startswith(("[", "{"))
     if is_json(kind) or (looks_like_json and not _takes_text(members)):
+        # `encode` raises if the text has a lone surrogate, which stands for a byte that is not
+        # UTF-8. `_validated` turns that error into a bad request.
         return _decoded(decode_exactly, _validated(text.encode))
     # A Literal may list values that are not text, such as 1, which the text "1" stands for. That
     # does not apply if the field takes any string.

@@ -53,7 +53,8 @@ QUEUED_S = 0.1
 WAIT_S_MAX = 0.5
 """After this wait, an HTTP request may be turned away, and a page is behind."""
 RECALL_AFTER_S = 0.8
-"""In a sustained overload with too many requests in flight, those of this age are recalled."""
+"""The age at which a request is recalled, in a sustained overload with too many requests in
+flight."""
 RECALL_S = 2.0
 """The time that is left for a recall, when a request has waited for timers in vain."""
 CALM_S = 1.0

@@ -213,7 +213,7 @@ class FramesConnection(LoadConnection):
     received: CData | None = field(default=None, init=False)
     """The buffer for replies, as C sees it."""
     view: memoryview = field(default=memoryview(b""), init=False)
-    """The same buffer, as Python sees it."""
+    """The buffer for replies, as Python sees it."""
     partial_bytes: int = field(default=0, init=False)
     """The length of an incomplete frame at the start of that buffer."""
 

@@ -59,6 +59,8 @@ class Side:
                 self.sources,
                 errors.fileno(),
                 # The worker's command line: OPERATION DIRECTORY APP SOURCES REACH, and the numbers.
+                # REACH says how far back the history must go, so that the worker opens the same
+                # older files as this process. It is empty if none were looked for.
                 verb,
                 directory,
                 FROM_LOG if self.is_from_log else self.app,
@@ -157,8 +159,9 @@ class WorkerOutput:
     def ask_for(
         self, keys: Mapping[str, Collection[bytes]] | Sequence[list[actor_digests.Actor]]
     ) -> None:
-        """Tell the worker which actors to describe, and close its stdin. After `digests`, the keys
-        are given by the name of their type. The forks of an upgrade check take lists of actors."""
+        """Tell the worker which actors to describe, and close its stdin. After `digests`, the
+        keys are given by the name of their type. An upgrade check also uses this class, to talk
+        to the processes that its worker forks, and those take lists of actors instead."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError), self.process.stdin as stdin:  # `lines` says why it ended.
             stdin.write(msgspec.msgpack.encode(keys))
@@ -183,12 +186,16 @@ class WorkerOutput:
 def decode(line: bytes) -> Line:
     """Decode one JSON line of a worker."""
     decoded: Line = json.loads(line)
+    # A declared dict may be written in JSON as a list of [key, value] pairs. The line says where
+    # those lists are, and `mark_pairs` gives them the class `Pairs`, to tell them from real lists.
     mark_pairs(decoded.get("state"), decoded.pop(PAIR_PATHS, ()))
     return decoded
 
 
 Actor = tuple[str, str]
-"""The name or the id of the actor's type, and its key in hex: both sides are sorted by these."""
+"""An actor as the workers' lines identify it: the name or the id of its type, and its key in
+hex. Both sides are sorted by these. (`actor_digests.Actor` is the binary form: an id and the
+key's bytes.)"""
 
 
 def differing_actors(a: WorkerOutput, b: WorkerOutput) -> Iterator[tuple[Line | None, Line | None]]:
