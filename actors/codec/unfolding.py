@@ -48,7 +48,7 @@ REF, NAME, OBJECTS = "$ref", "$name", "$objects"
 DEPTH_MAX = 24
 """The deepest nesting that is shown. Each level may take three levels in JSON, whose readers stop
 at a hundred."""
-OPEN = inspect.AnyType()
+UNDECLARED = inspect.AnyType()
 """The `info` that stands for the type of an undeclared value."""
 JSON_SCALARS = frozenset((type(None), bool, int, str))
 DECLARED_SCALARS = frozenset(row.cls for row in SCALARS.values())
@@ -218,7 +218,7 @@ class Unfolding:
             if has_owner and self.elsewhere and (path := self.elsewhere(value, spot)):
                 return self._reference(path)
             self._homes[id(value)] = spot, value
-        if info is OPEN or _native.is_undeclared_container(value):
+        if info is UNDECLARED or _native.is_undeclared_container(value):
             return self._undeclared(value, spot)
         key = id(info), type(value)
         if key not in self.members:
@@ -339,9 +339,9 @@ class Unfolding:
         if cls in JSON_SCALARS or (cls is float and isfinite(value)):
             return value
         if cls is list:
-            return self._items(value, repeat(OPEN), spot)
+            return self._items(value, repeat(UNDECLARED), spot)
         if cls is dict:
-            return self._entries(value.items(), OPEN, spot)
+            return self._entries(value.items(), UNDECLARED, spot)
         if cls in CONTAINERS:
             return self._container(value, spot)
         if isinstance(value, CODE):
@@ -352,11 +352,11 @@ class Unfolding:
         # Any other object is shown by its attributes, and by its items if it is a dict or a tuple.
         shown = self._marked(cls, is_object=True)
         for name, attribute in _attributes(value):
-            self._put(shown, _escaped(name), name, attribute, OPEN, spot)
+            self._put(shown, _escaped(name), name, attribute, UNDECLARED, spot)
         if isinstance(value, dict):
-            shown[ITEMS] = self._pairs(dict.items(value), OPEN, spot)  # pyright: ignore
+            shown[ITEMS] = self._pairs(dict.items(value), UNDECLARED, spot)  # pyright: ignore
         elif isinstance(value, tuple) and not hasattr(cls, "_fields"):
-            shown[ITEMS] = self._items(tuple.__iter__(value), repeat(OPEN), spot)  # pyright: ignore
+            shown[ITEMS] = self._items(tuple.__iter__(value), repeat(UNDECLARED), spot)  # pyright: ignore
         return shown
 
     def _container(self, value: Any, spot: Spot) -> Any:
@@ -364,11 +364,11 @@ class Unfolding:
         `default_factory`."""
         shown = self._marked(value.__class__)
         if isinstance(value, dict):
-            shown[ITEMS] = self._pairs(value.items(), OPEN, spot)  # pyright: ignore
+            shown[ITEMS] = self._pairs(value.items(), UNDECLARED, spot)  # pyright: ignore
         else:
             needs_sorting = type(value) in (set, frozenset)
             shown[ITEMS] = self._items(
-                member_order.ordered(value) if needs_sorting else value, repeat(OPEN), spot
+                member_order.ordered(value) if needs_sorting else value, repeat(UNDECLARED), spot
             )
         if getattr(value, "maxlen", None) is not None:
             shown["maxlen"] = value.maxlen  # pyright: ignore
@@ -376,7 +376,7 @@ class Unfolding:
         if isinstance(factory, CODE) or isinstance(getattr(factory, "__self__", None), type):
             shown["default_factory"] = {NAME: factory.__qualname__}
         elif factory is not None:
-            self._put(shown, "default_factory", "default_factory", factory, OPEN, spot)
+            self._put(shown, "default_factory", "default_factory", factory, UNDECLARED, spot)
         return shown
 
     def _entries(self, items: Any, info: Info, spot: Spot) -> Any:
@@ -398,7 +398,7 @@ class Unfolding:
         pairs = [[None, None] for _ in items]
         for at, (pair, (key, item)) in enumerate(zip(pairs, items, strict=True)):
             key_has_text = type(key) in JSON_SCALARS or text_of_leaf(key) is not None
-            self._put(pair, 0, f"$keys[{at}]", key, OPEN, spot)
+            self._put(pair, 0, f"$keys[{at}]", key, UNDECLARED, spot)
             self._put(pair, 1, [key] if key_has_text else f"$values[{at}]", item, info, spot)
         return pairs
 

@@ -19,7 +19,7 @@ reason, the flags that describe everything inside a shape are computed last (`_s
 
 A *part* is (shape, the field's name or "", the class that has the field's slot or None). A field is
 *tracked* if its writes go into the undo log. An *undeclared* location takes values of any class
-(fields/open_hints.py). An actor is stored as a *tree* of declared values, or else as a *graph*, in
+(fields/undeclared_hints.py). An actor is stored as a *tree* of declared values, or else as a *graph*, in
 which objects may be shared or undeclared (graph.h).
 
 A *record* is an instance of a dataclass or an attrs class, and its *hook* is its `__post_init__`.
@@ -66,8 +66,8 @@ from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, m
 from ..fields.constructors import is_handwritten
 from ..fields.default_values import DefaultValue, defaults_of
 from ..fields.hooks import hook_of
-from ..fields.open_hints import NOTE, note_on
 from ..fields.subclasses import is_declared_subclass
+from ..fields.undeclared_hints import NOTE, note_on
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
@@ -182,7 +182,7 @@ class Shapes:
         subclass."""
         return bool(self._flags[self.classes[actor]] & HAS_UNDECLARED)
 
-    def is_open(self, actor: type, field: str) -> bool:
+    def holds_undeclared(self, actor: type, field: str) -> bool:
         """Return whether a field has an undeclared location, at any depth."""
         location = next(location for location, name, _ in self._fields[actor] if name == field)
         return holds_undeclared(actor) and any(

@@ -7,7 +7,7 @@ field_places.py     the line that declares a field, for a refusal
 field_rules.py      the field types that messages and actors may have
 annotations.py      rewrites annotations into types that msgspec decodes
 collection_hints.py rewrites those of a deque, a defaultdict and a Counter
-open_hints.py       the annotations that leave a stored value undeclared
+undeclared_hints.py the annotations that leave a stored value undeclared
 subclasses.py       how a subclass of a declared record is stored
 constraints.py      the constraints of annotated_types and pydantic
 wrapped_constraints.py  finds the constraints inside a NewType

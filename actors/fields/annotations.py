@@ -5,12 +5,12 @@ becomes a `Collection` (codec/containers.py), and constraints get a note for msg
 (constraints.py). A `time` must have no time zone. Under older rules, and in leftfold's own classes,
 a `datetime` must have one. An alias is replaced by what it stands for, and `Was` moves to the class
 (codec/former_names.py). In the state, what no encoder could follow becomes an undeclared type
-(open_hints.py). Every other annotation is left as it was written. In a message, recursive aliases
+(undeclared_hints.py). Every other annotation is left as it was written. In a message, recursive aliases
 and most generic classes are refused here, since msgspec would fail on them without naming the
 field.
 
 A *hint* is an evaluated annotation, and a *note* is an item of its `Annotated` metadata. An
-undeclared type is also called *open*: a value there is stored with its own class. Besides
+undeclared type fixes no class, so a value there is stored with its own class. Besides
 rewriting, `prepare_annotations` records what it has found in attributes of the root class, such as
 `__holds_sets__`, which the codecs read.
 
@@ -76,16 +76,16 @@ from .collection_hints import Sample, collection_hint, default_of, item_of
 from .constraints import annotated, note_for, shadowed_notes, with_limits_as_constraints
 from .hooks import divert_hooks
 from .models import adapt_model
-from .open_hints import (
+from .tuple_enums import forget_decoders, tuple_enum_hint
+from .undeclared_hints import (
     BARE,
     has_behavior_of_its_own,
     is_any,
     is_open_key,
     is_refused_by_msgspec,
-    open_hint,
+    is_undeclared_hint,
+    undeclared_hint,
 )
-from .open_hints import is_open as is_open_hint
-from .tuple_enums import forget_decoders, tuple_enum_hint
 from .untyped_values import is_json_alias
 from .wrapped_constraints import WrappedConstraints
 
@@ -254,7 +254,7 @@ def _prepare(cls: type, may_be_open: bool, is_sent: bool) -> dict[str, Contents]
         # A default may have behavior that decoding it as the declared type would lose, such as a
         # defaultdict in a field of the type `dict`. The field then counts as undeclared.
         if may_be_open and has_behavior_of_its_own(cls, name, rewritten, sample):
-            rewritten = open_hint(rewritten)
+            rewritten = undeclared_hint(rewritten)
         rewritten = _rewrite(rewritten, where, contents, (), sample)
         if rewritten is hint:
             continue
@@ -525,8 +525,8 @@ def _undeclared_replacement(hint: Any, aliases: tuple[Any, ...]) -> Any:
     if isinstance(hint, typing.ForwardRef) or (
         alias_in(hint) is not None and alias_in(hint) in aliases
     ):
-        return open_hint(Any)
-    return open_hint(hint) if is_open_hint(hint, hints_of) else None
+        return undeclared_hint(Any)
+    return undeclared_hint(hint) if is_undeclared_hint(hint, hints_of) else None
 
 
 def _rewrite_parts(
@@ -536,7 +536,7 @@ def _rewrite_parts(
     arguments = get_args(hint)
     is_mapping = get_origin(hint) in (dict, defaultdict, Counter)
     if contents.may_be_open and is_mapping and is_open_key(arguments[0]):
-        arguments = open_hint(arguments[0]), *arguments[1:]
+        arguments = undeclared_hint(arguments[0]), *arguments[1:]
     return tuple(_rewrite(part, where, contents, aliases, sample) for part in arguments)
 
 
@@ -563,7 +563,7 @@ def _rewrite_union(
     # The union is undeclared as a whole, so its classes need not be prepared.
     del contents.classes[classes_before:]
     contents.has_undeclared_part = True
-    return open_hint(*parts)
+    return undeclared_hint(*parts)
 
 
 def _is_fixed_tuple(hint: Any) -> bool:

@@ -9,7 +9,7 @@ description of each type, its `info`, with `_check_type`.
 
 A *record* is a dataclass or an attrs class, and a *model* is a pydantic BaseModel. An *undeclared*
 value is one whose annotation no encoder can follow, such as a plain class. Only the state may hold
-one, and its annotation carries an `Undeclared` note (open_hints.py).
+one, and its annotation carries an `Undeclared` note (undeclared_hints.py).
 
 The walk passes along a set, `seen`, of the classes that it has visited. Four classes in that set
 are markers instead:
@@ -50,7 +50,7 @@ from .annotations import (
 )
 from .default_values import DefaultValue, can_change
 from .field_places import place_of_field
-from .open_hints import Undeclared, is_plain_class, lacks_type, note_on
+from .undeclared_hints import Undeclared, is_plain_class, lacks_type, note_on
 from .untyped_values import lowered
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)

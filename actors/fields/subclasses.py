@@ -5,7 +5,7 @@ from ..errors import DefinitionError
 from ..protocol.rules import GRAPHS_KEPT, code_of_a_log
 from .annotations import hints_of
 from .field_rules import check_types
-from .open_hints import is_open_record, other_attributes
+from .undeclared_hints import is_undeclared_record, other_attributes
 
 
 def is_declared_subclass(cls: type) -> bool:
@@ -17,7 +17,7 @@ def is_declared_subclass(cls: type) -> bool:
     """
     try:
         with code_of_a_log(GRAPHS_KEPT), on_trial():
-            if other_attributes(cls) or is_open_record(cls, hints_of):
+            if other_attributes(cls) or is_undeclared_record(cls, hints_of):
                 return False
             check_types(cls, is_last_try=True, is_state=True)
     except DefinitionError, NameError:

@@ -1,7 +1,7 @@
 """Lets messages hold an enum whose values are tuples, which msgspec writes but cannot read.
 
 A member travels as its value, like that of any enum. To msgspec the field has a custom type, which finds
-the member again. The state stores such a member as an undeclared value (open_hints.py), and one class may
+the member again. The state stores such a member as an undeclared value (undeclared_hints.py), and one class may
 be a part of both. So the annotation keeps the note of an undeclared value, and everything else sees `Any`.
 
     class Planet(Enum):
@@ -22,7 +22,7 @@ from msgspec import inspect
 
 from ..codec.model_texts import is_model_text, model_text
 from ..codec.records import CLASSES_MAX
-from .open_hints import is_refused_by_msgspec, note_on, open_hint
+from .undeclared_hints import is_refused_by_msgspec, note_on, undeclared_hint
 
 
 def tuple_enum_hint(hint: Any) -> Any:
@@ -38,7 +38,7 @@ def tuple_enum_hint(hint: Any) -> Any:
         return None
     build = _member_or_none if NoneType in classes else _member
     stand_in = model_text(enums[0], inspect.AnyType, build)
-    undeclared_note = get_args(open_hint(*classes))[1]
+    undeclared_note = get_args(undeclared_hint(*classes))[1]
     return cast(Any, Annotated)[stand_in, undeclared_note]
 
 

@@ -30,7 +30,7 @@ from ..codec.unions import UNTOUCHED
 from ..table import Table
 from .aliases import alias_in
 from .constraints import all_members
-from .open_hints import Undeclared, note_on
+from .undeclared_hints import Undeclared, note_on
 
 DEPTH_MAX = 100
 JSON_SCALARS = frozenset((str, int, float, bool, NoneType, None))

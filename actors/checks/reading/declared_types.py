@@ -17,7 +17,7 @@ from typing import Annotated, Any, NamedTuple, cast, get_args, get_origin, get_t
 
 from ... import _native
 from ...fields.aliases import without_alias
-from ...fields.open_hints import note_on
+from ...fields.undeclared_hints import note_on
 from ...table import Table
 from .bindings import ANY_ITEM, is_of_values
 from .resolver import Resolver

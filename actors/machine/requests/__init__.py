@@ -22,7 +22,7 @@ quarantined_actors.py  lists and releases quarantined actors
 operator_commands.py  corrections, calls of internal commands, and calls that name their caller
 terminal_queries.py   encodes what an operator has typed, and shows the replies
 places.py         follows a path into an actor, for corrections and inspections
-open_places.py    follows a path inside an undeclared value
+undeclared_paths.py  follows a path inside an undeclared value
 row_queries.py    turns the rows of a file into corrections
 cell_values.py    reads a cell of such a file
 typed_keys.py     reads a key that an operator has typed

@@ -7,7 +7,7 @@ Following one runs no code of the application, except to decode a key. Operators
 
 Types are msgspec's descriptions (`inspect.Type`), and are called `info` here. A `hint` is the
 annotation that such a description stands for. A *member* is one alternative of a union. Where a
-type is undeclared (`is_open`), only the value tells what parts it has (open_places.py). `OPEN` is
+type is undeclared (`is_undeclared`), only the value tells what parts it has (undeclared_paths.py). `UNDECLARED` is
 the type of those parts.
 
 The file has three parts: reading and writing a location, following a path (`follow` calls
@@ -33,7 +33,7 @@ from ...codec.json_input import alternatives, type_info
 from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_frozen, is_record
 from ...codec.shown_values import read_shown
-from ...codec.unfolding import OPEN, unfolded
+from ...codec.unfolding import UNDECLARED, unfolded
 from ...codec.unions import DATES
 from ...fields.constraints import all_members
 from ...fields.hooks import DataOrigin, decoding_from
@@ -41,8 +41,8 @@ from ...protocol.entry_rules import RUNNING_ENTRY
 from ...schema.extreme_numbers import PLAIN, holds_extreme, is_extreme_for
 from ...system_messages.operator_requests import Step
 from ...table import Table, table_hint
-from . import open_places
-from .open_places import Attribute
+from . import undeclared_paths
+from .undeclared_paths import Attribute
 
 MISSING: Any = object()
 """The value of a key that its dict lacks."""
@@ -82,11 +82,13 @@ class Place(NamedTuple):
         """Decode a value for this place, with the fields that hooks compute."""
         decode = decoder(list_hint_of(self.type))
         (value,) = decoding_from(DataOrigin.CLIENT, decode, encoded)
-        if open_places.is_open(self.type):
+        if undeclared_paths.is_undeclared(self.type):
             return read_shown(value)
         # A mark such as `$class` is only understood if the location itself is undeclared. Inside a
         # declared value, it would be stored as an ordinary key.
-        if any(mark in encoded for mark in open_places.MARKS) and _has_undeclared_parts(self.type):
+        if any(mark in encoded for mark in undeclared_paths.MARKS) and _has_undeclared_parts(
+            self.type
+        ):
             raise ValueError("set each undeclared value that has a `$class` by its own path")
         return value
 
@@ -120,7 +122,7 @@ def scalar_fields(cls: type) -> dict[str, ScalarField]:
 def read(holder: Any, label: Any) -> Any:
     """Return a field or an item, or MISSING. This adds no key to a defaultdict."""
     if type(label) is Attribute:
-        return open_places.attributes(holder)[label]
+        return undeclared_paths.attributes(holder)[label]
     if _is_record(holder.__class__):
         return getattr(holder, label)
     if issubclass(holder.__class__, dict | Table):
@@ -131,7 +133,7 @@ def read(holder: Any, label: Any) -> Any:
 def write(holder: Any, label: Any, value: Any) -> None:
     """Set a field or an item; MISSING removes the item."""
     if type(label) is Attribute:
-        open_places.set_attribute(holder, label, value)
+        undeclared_paths.set_attribute(holder, label, value)
     elif _is_record(holder.__class__):
         setattr(holder, label, value)
     elif value is MISSING:
@@ -149,7 +151,7 @@ def digest_of(value: object) -> bytes:
     try:
         encoded = encode([unfolded(value)])
     except TypeError:  # The value's type is undeclared, and it has no parts.
-        encoded = encode([unfolded(value, OPEN)])
+        encoded = encode([unfolded(value, UNDECLARED)])
     return blake2b(encoded, digest_size=16).digest()
 
 
@@ -188,11 +190,11 @@ def follow(actor: object, path: Sequence[Step]) -> list[Place]:
 
 def member_for(value: object, info: inspect.Type) -> inspect.Type:
     """Return the type by which a path goes on inside this value: the member of `info` that the
-    value belongs to, or OPEN if only the value can tell. Raises NoSuchPlace if it has no parts."""
-    if open_places.is_open(info) and _is_declared_record(value):
+    value belongs to, or UNDECLARED if only the value can tell. Raises NoSuchPlace if it has no parts."""
+    if undeclared_paths.is_undeclared(info) and _is_declared_record(value):
         return type_info(type(value))
-    if open_places.is_open(info) and open_places.has_parts(value):
-        return OPEN
+    if undeclared_paths.is_undeclared(info) and undeclared_paths.has_parts(value):
+        return UNDECLARED
     for member in alternatives(info):
         if isinstance(member, inspect.DictType) and isinstance(value, dict | Table):
             return member
@@ -203,7 +205,7 @@ def member_for(value: object, info: inspect.Type) -> inspect.Type:
             if isinstance(value, cls):
                 # A subclass may have fields that the declared record lacks.
                 is_subclass = _is_record(cls) and type(value) is not cls and has_owner(value)
-                return member_for(value, OPEN) if is_subclass else member
+                return member_for(value, UNDECLARED) if is_subclass else member
     raise NoSuchPlace("does not exist" if value is MISSING else "can only be set as a whole")
 
 
@@ -227,9 +229,9 @@ def field_types(member: inspect.Type) -> dict[str, inspect.Type] | None:
 
 def step_into(value: Any, member: inspect.Type, step: Step) -> Place:
     """Return the place that one step leads to, inside a value of this type."""
-    if member is OPEN:
+    if member is UNDECLARED:
         try:
-            return Place(value, open_places.label_for(step, value), OPEN)
+            return Place(value, undeclared_paths.label_for(step, value), UNDECLARED)
         except LookupError as error:
             raise NoSuchPlace(str(error)) from None
     if (fields := field_types(member)) is not None:

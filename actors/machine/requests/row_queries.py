@@ -48,10 +48,10 @@ from ...system_messages.operator_requests import (
 from ...table import Table
 from ..execution import Executor
 from .cell_values import cell_readings, kind_of
-from .open_places import is_open
 from .operator_commands import FORBIDDEN_BY_THE_APP
 from .places import MISSING, Place, ScalarField, digest_of, field_refusing, scalar_fields
 from .terminal_queries import Edits, TerminalQueries, change_row, first_fitting, key_of, split_place
+from .undeclared_paths import is_undeclared
 
 EXAMPLES_MAX = 3
 """The most examples that are shown for each outcome."""
@@ -186,7 +186,7 @@ def _read_scalar(text: str | None, field: ScalarField, is_json: bool) -> object:
 
 
 def _read(text: str | None, place: Place, name: str, request: PrepareRows) -> object:
-    if is_open(place.type):
+    if is_undeclared(place.type):
         raise Rejected(f"{name} has no declared type to read a cell as: set it without --from")
     return first_fitting(cell_readings(text, place.type, is_json=request.is_json), place.type, name)
 

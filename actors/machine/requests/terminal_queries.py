@@ -49,7 +49,7 @@ from ...codec.parser_limits import describe_with_limit, too_deep, with_digit_lim
 from ...codec.records import is_record
 from ...codec.shown_values import read_shown
 from ...codec.state_json import to_state
-from ...codec.unfolding import OPEN, TooManyValues, holds_objects, may_be_in_graph
+from ...codec.unfolding import UNDECLARED, TooManyValues, holds_objects, may_be_in_graph
 from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
 from ...fields.arguments import built_from_plain, check_validated
@@ -66,7 +66,7 @@ from ...system_messages import operator_requests as requests
 from ...system_messages.operator_requests import Step
 from ..answers import Answer
 from ..execution import Executor
-from . import open_places, places
+from . import places, undeclared_paths
 from .cell_values import cell_readings
 from .excerpts import Excerpt
 from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands
@@ -283,9 +283,9 @@ def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
 def _value_of(text: str, info: inspect.Type, name: str) -> Any:
     """Parse a value of this type. If the type is undeclared, the result is still the JSON that
     shows the value."""
-    if open_places.is_open(info):
+    if undeclared_paths.is_undeclared(info):
         try:
-            return open_places.typed_value(text)
+            return undeclared_paths.typed_value(text)
         except (ValueError, RecursionError) as error:
             raise Rejected(f"{name}: {error}") from None
     return first_fitting(_readings(text, info), info, name)
@@ -486,10 +486,10 @@ def split_place(text: str) -> tuple[list[str], str | None]:
 
 def _step_for(label: str, value: object, member: inspect.Type) -> Step:
     """Turn a typed label into a step inside a value of this type: a field's name, or a tuple with
-    one encoded key or index. The type OPEN means that the value is undeclared."""
-    if member is OPEN:
+    one encoded key or index. The type UNDECLARED means that the value is undeclared."""
+    if member is UNDECLARED:
         try:
-            return open_places.step_for(label, value)
+            return undeclared_paths.step_for(label, value)
         except (ValueError, TypeError) as error:
             raise NoSuchPlace(f"has no such key: {error}") from None
     if (fields := places.field_types(member)) is not None:
@@ -588,7 +588,9 @@ class Edits:
         value = _value_of(value_text, info, places.path_text(current.path))
         self.put(current, value)
         self.rows.append(
-            change_row(current, read_shown(value) if open_places.is_open(info) else value)
+            change_row(
+                current, read_shown(value) if undeclared_paths.is_undeclared(info) else value
+            )
         )
 
     def put(self, current: Excerpt, value: object) -> None:
@@ -634,7 +636,9 @@ class Edits:
         labels, value_text = split_place(text)
         current = self.find(labels)
         path, place = current.path, current.places[-1]
-        is_field = is_record(place.holder.__class__) or type(place.label) is open_places.Attribute
+        is_field = (
+            is_record(place.holder.__class__) or type(place.label) is undeclared_paths.Attribute
+        )
         if value_text is not None or is_field or not place.is_writable:
             raise Rejected(f"{text} is not an item of a dict or a list, so it cannot be removed")
         if place.value is MISSING:

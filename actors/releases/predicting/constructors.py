@@ -314,7 +314,7 @@ def _differences_of(
     varying = differences(first, second, shapes)
     declared = {cls.__name__: cls for cls in shapes.classes}
     for (owner, name), (before, after) in differences(first, new_actor, shapes).items():
-        is_declared = owner in declared and not shapes.is_open(declared[owner], name)
+        is_declared = owner in declared and not shapes.holds_undeclared(declared[owner], name)
         if not (is_declared or (owner, name) in varying or NOTHING in (before, after)):
             yield (
                 f"In a new {new.name}, {owner}.{name} now starts as {after} instead of {before}. Stored "

@@ -385,7 +385,7 @@ int add_copy_stages(PyObject *module)
         {"originals", list_originals, METH_NOARGS, "The entries that this round has met, as the former build has them."},
         {"layouts", list_layouts, METH_NOARGS, "Those of all rounds, as `write_graph` lists them."},
         {"write", write_some, METH_VARARGS, "(start, end): write them, and meet those that they refer to."},
-        {"begin_reading", begin_reading, METH_VARARGS, "(a reading for each layout, an open place): all entries are written."},
+        {"begin_reading", begin_reading, METH_VARARGS, "(a reading for each layout, an undeclared location): all entries are written."},
         {"empty", empty_some, METH_VARARGS, "(start, end): give each stale one an empty counterpart. Call it in order."},
         {"fill", fill_some, METH_VARARGS, "(start, end): fill those, except for the keys that hold an entry."},
         {"hash_keys", hash_keys, METH_NOARGS, "Add all such keys, in the last round."},

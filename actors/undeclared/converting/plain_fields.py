@@ -13,7 +13,7 @@ an undeclared location, and for a field that has no plain form because it holds 
 long chain, or an instance of a subclass.
 
 To *lower* a field is to turn it into plain values, and to *raise* it is to turn it back. A
-location is *undeclared* if no annotation fixes the type of its value, and `shapes.is_open` tells
+location is *undeclared* if no annotation fixes the type of its value, and `shapes.holds_undeclared` tells
 whether a field has such a location. A *record* is an instance of a dataclass or a similar class.
 
 `plain_bodies` runs first, and encodes the fields that have a plain form. `PlainFields.lowered` then
@@ -55,7 +55,7 @@ def plain_bodies(actor: object, shapes: Shapes, *, is_tree: bool) -> Iterator[tu
     cls = type(actor)
     for name in kinds.stored_fields(cls):
         value = getattr(actor, name, MISSING)
-        if value is MISSING or shapes.is_open(cls, name):
+        if value is MISSING or shapes.holds_undeclared(cls, name):
             continue
         if is_tree or _can_be_tree(value, shapes, cls):
             with suppress(*ENCODING_ERRORS):  # Without its own build, it may not fit its class.
@@ -161,7 +161,7 @@ class PlainFields:
         `name` is the field's stored name, and `field` its new one. A declared field of an actor
         that was a tree never keeps its objects: it is decoded, as it would be in a tree.
         """
-        is_declared = self._is_field(field) and not self.shapes.is_open(self.actor, field)
+        is_declared = self._is_field(field) and not self.shapes.holds_undeclared(self.actor, field)
         with suppress(*ENCODING_ERRORS):
             is_untouched = encode(value) == encode(self.replaced[name])
             return is_untouched and not (self.is_tree and is_declared)
@@ -190,7 +190,7 @@ class PlainFields:
             return False
         # A field with an undeclared location is decoded only if it is all plain values, and nothing
         # in it is shared.
-        if self.shapes.is_open(self.actor, field):
+        if self.shapes.holds_undeclared(self.actor, field):
             parts = (
                 part for each in graph.values.values() for part in anatomy.parts_of(each).values()
             )

@@ -298,7 +298,9 @@ class GraphCodec:
         bodies = self._plain_fields(actor, self, actor).bodies if has_own_step else {}
 
         def is_undeclared(name: str) -> bool:
-            return name in older._versions.fields and older.shapes.is_open(older._cls, name)
+            return name in older._versions.fields and older.shapes.holds_undeclared(
+                older._cls, name
+            )
 
         inverted = invert(
             copy, bodies, self._versions, version, self.shapes, self._forms, is_undeclared

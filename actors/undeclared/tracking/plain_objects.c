@@ -473,10 +473,10 @@ int add_plain_objects(PyObject *module)
         {"follow_rules_of", follow_rules_of, METH_O, "(RUNNING_ENTRY)"},
         {"is_closure", is_closure_from_python, METH_O, "(value): whether it is a function that needs a stand-in."},
         {"set_stand_ins", set_stand_ins, METH_O, "(dict): the classes whose instances replace those of others in the state."},
-        {"is_undeclared_container", is_undeclared_container, METH_O, "(value): whether it is a container in an open place."},
+        {"is_undeclared_container", is_undeclared_container, METH_O, "(value): whether it is a container in an undeclared location."},
         {"is_plain_object", is_plain_object, METH_O, "(value): whether it is stored as its __dict__, and not as declared fields."},
         {"attributes_of", attributes_from_python, METH_O, "(object): its __dict__, past any descriptor; or an empty dict."},
-        {"runs_app_with_undeclared", runs_app_with_undeclared, METH_NOARGS, "Whether a handler of an app with open places is running."},
+        {"runs_app_with_undeclared", runs_app_with_undeclared, METH_NOARGS, "Whether a handler of an app with undeclared locations is running."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0 && add_bare_values(module) && add_buffers(module) && add_default_factories(module);

@@ -1,4 +1,4 @@
-"""A declared defaultdict makes values of its declared type, also once it has moved to an open place."""
+"""A declared defaultdict makes values of its declared type, also once it has moved to an undeclared location."""
 
 from collections import Counter, defaultdict, deque
 from typing import Annotated, Any

@@ -1,16 +1,17 @@
-"""Decides which annotations of the state leave their values undeclared. The code calls them *open*.
+"""Decides which annotations of the state leave their values undeclared.
 
 No encoder can follow an annotation such as a Protocol, a plain class or `object`. A value there is
-stored with its own class instead (undeclared/). annotations.py replaces the hint with `Any`, and with a
-note of the classes that the value must have.
+stored with its own class instead (undeclared/). annotations.py replaces the hint with `Any`, and
+with a note of the classes that the value must have.
 
-A record (a dataclass or an attrs class) is open as a whole if its fields do not say all that it
-holds. It is then a plain class: its annotations are not checked, and its `__post_init__` runs only
-once.
+A record (a dataclass or an attrs class) is undeclared as a whole if its fields do not say all that
+it holds. It is then a plain class: its annotations are not checked, and its `__post_init__` runs
+only once.
 
-`open_hint` makes the replacement, and `note_on` finds its note again. The rest of the file decides
-what is open: `is_open` for any hint, and `is_open_record` for a record. A *model* is a pydantic
-BaseModel, a *structure* is a NamedTuple or a TypedDict, and a *hook* is a `__post_init__`.
+`undeclared_hint` makes the replacement, and `note_on` finds its note again. The rest of the file
+decides what is undeclared: `is_undeclared_hint` for any hint, and `is_undeclared_record` for a
+record. A *model* is a pydantic BaseModel, a *structure* is a NamedTuple or a TypedDict, and a
+*hook* is a `__post_init__`.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -48,7 +49,7 @@ BARE = (list, dict, set, frozenset, tuple, *COLLECTIONS)
 DECLARED = {row.cls: row for row in FIELD_TYPES}
 """The built-in and standard classes that a field may declare, each with its row of FIELD_TYPES."""
 WITH_BEHAVIOR = (defaultdict, Counter, OrderedDict)
-"""A default of one of these classes makes a field of type `dict` open."""
+"""A default of one of these classes makes a field of type `dict` undeclared."""
 HintsOf = Callable[[type], Iterator[Any]]
 """Yields the types of a class's fields."""
 
@@ -69,7 +70,7 @@ class Undeclared:
             raise TypeError(f"a {value.__class__.__qualname__} is no {self.text}")
 
 
-def open_hint(*alternatives: Any) -> Any:
+def undeclared_hint(*alternatives: Any) -> Any:
     """Make the undeclared type that stands for a union of these hints."""
     classes = [cls for hint in alternatives for cls in _classes_of(hint)]
     is_checked = object not in classes
@@ -79,7 +80,7 @@ def open_hint(*alternatives: Any) -> Any:
 
 
 def note_on(info: object) -> Undeclared | None:
-    """Return the note on a hint that `open_hint` has made, or on msgspec's description of one."""
+    """Return the note on a hint that `undeclared_hint` has made, or on msgspec's description of one."""
     notes = get_args(info)[1:] if get_origin(info) is Annotated else (info,)
     extras = (getattr(note, "extra", None) for note in notes)
     return next(
@@ -122,20 +123,20 @@ def _classes_of(hint: Any) -> Iterator[type]:
         yield cast(type, cls if is_testable else object)
 
 
-# Which hints are open
+# Which hints are undeclared
 
 
-def is_open(hint: Any, hints_of: HintsOf) -> bool:
+def is_undeclared_hint(hint: Any, hints_of: HintsOf) -> bool:
     """Return whether a type leaves its values undeclared in the state. If not, its arguments still
     may.
 
-    These are open:
+    These are undeclared:
 
     - `object`, and a type variable;
     - a set whose members cannot be kept sorted;
-    - a record or a model, other than an actor, if `is_open_record` says so, or if it has type
+    - a record or a model, other than an actor, if `is_undeclared_record` says so, or if it has type
       arguments and is no attrs class;
-    - a NamedTuple or a TypedDict that has type arguments, or leads to an open record;
+    - a NamedTuple or a TypedDict that has type arguments, or leads to an undeclared record;
     - an enum that msgspec refuses;
     - a class that msgspec does not know, if its instances can be stored.
     """
@@ -151,9 +152,9 @@ def is_open(hint: Any, hints_of: HintsOf) -> bool:
     has_type_arguments = cls is not hint
     if is_model(cls) or is_record(cls):
         is_generic = has_type_arguments and not attrs.has(cls)
-        return not hasattr(cls, "__actor__") and (is_generic or is_open_record(cls, hints_of))
+        return not hasattr(cls, "__actor__") and (is_generic or is_undeclared_record(cls, hints_of))
     if _is_structure(cls):
-        return has_type_arguments or is_open_record(cls, hints_of)
+        return has_type_arguments or is_undeclared_record(cls, hints_of)
     if issubclass(cls, enum.Enum):
         return is_refused_by_msgspec(cls)
     return _is_custom(hint) and _may_be_stored(cls)
@@ -239,7 +240,7 @@ def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
     if cls in (tuple, UnionType):
         parts = [part for part in get_args(hint) if part is not ...]
         return hint is not tuple and all(_is_declared_member(part, hints_of) for part in parts)
-    if hint is Any or is_open(hint, hints_of):
+    if hint is Any or is_undeclared_hint(hint, hints_of):
         return False
     if isinstance(cls, type) and is_record(cls):
         compares_by_value = is_frozen(cls) and cls.__eq__ is not object.__eq__
@@ -253,11 +254,11 @@ def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
     return row.group in ("array", "map") and cls is not frozenset
 
 
-# Which records are open
+# Which records are undeclared
 
 
-def is_open_record(cls: type, hints_of: HintsOf) -> bool:
-    """Return whether a record is open as a whole. A record that holds an open record is open too:
+def is_undeclared_record(cls: type, hints_of: HintsOf) -> bool:
+    """Return whether a record is undeclared as a whole. A record that holds an undeclared record is undeclared too:
     its annotation of the inner record cannot be replaced, since a message may need it."""
     return any(_is_open_by_itself(each, hints_of) for each in _reachable_records(cls, hints_of))
 
@@ -267,7 +268,7 @@ def _is_structure(cls: type) -> bool:
 
 
 def _is_open_by_itself(cls: type, hints_of: HintsOf) -> bool:
-    """Return whether a record is open because of its own class: it is a model, it keeps more than
+    """Return whether a record is undeclared because of its own class: it is a model, it keeps more than
     its fields, or it has a hook or a validator and leads to an undeclared value."""
     if _is_structure(cls):
         return False
@@ -322,14 +323,14 @@ def runs_checks(cls: type) -> bool:
 
 
 def _is_open_without_records(hint: Any) -> bool:
-    """Return whether a hint is open, leaving records and sets aside. Judging either of those would
-    lead back to `is_open_record`."""
+    """Return whether a hint is undeclared, leaving records and sets aside. Judging either of those would
+    lead back to `is_undeclared_record`."""
     if hint is Any or hint in BARE or isinstance(hint, TypeVar) or hint is object:
         return True
     cls = get_origin(hint) or hint
     if not isinstance(cls, type) or is_record(cls) or cls in (set, frozenset):
         return False
-    return is_open(hint, lambda _: iter(()))
+    return is_undeclared_hint(hint, lambda _: iter(()))
 
 
 def _reachable_records(cls: type, hints_of: HintsOf) -> Iterator[type]:

@@ -22,7 +22,7 @@ from ... import _native
 from ...codec.integers import decode_untyped, encode
 from ...codec.json_input import alternatives
 from ...codec.shown_values import read_shown, text_of_leaf
-from ...codec.unfolding import OPEN, unfolded
+from ...codec.unfolding import UNDECLARED, unfolded
 from ...system_messages.operator_requests import Step
 from ...undeclared.storable import kinds
 
@@ -37,7 +37,7 @@ class Attribute(str):
     __slots__ = ()
 
 
-def is_open(info: inspect.Type) -> bool:
+def is_undeclared(info: inspect.Type) -> bool:
     """Return whether this type accepts undeclared values."""
     return isinstance(alternatives(info)[0], inspect.AnyType)
 
@@ -94,7 +94,7 @@ def step_for(label: str, value: Any) -> Step:
         for key in keys:
             key_text = key if type(key) is str else text_of_leaf(key)
             if key_text == text:
-                shown = unfolded(key, OPEN)
+                shown = unfolded(key, UNDECLARED)
                 break
     return (encode([shown]),)
 
