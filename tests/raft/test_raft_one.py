@@ -476,6 +476,7 @@ def test_the_core_imports_no_module_for_io_time_or_threads() -> None:
         "collections",
         "collections.abc",
         "enum",
+        "itertools",
         "random",
         "struct",
         "typing",
