@@ -40,6 +40,7 @@ from typing import Any
 from attrs import frozen
 
 from .. import _native
+from ..undeclared.naming.paths import is_from_attrs
 from ..undeclared.storable import kinds
 from .barriers import LISTED, NAMESPACE, ORIGIN_SHIFT
 
@@ -259,7 +260,7 @@ class _Search:
         if not self._is_scope(scope):
             # The methods that attrs generates find a field's factory, converter and validator in
             # globals of their own.
-            if function.__code__.co_filename.startswith("<attrs generated"):
+            if is_from_attrs(function):
                 yield from map(scope.get, function.__code__.co_names)
             return
         names = {name for code in codes_in(function.__code__) for name in code.co_names}
